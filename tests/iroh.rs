@@ -165,3 +165,41 @@ async fn a_thousand_calls_at_once() {
         done.unwrap();
     }
 }
+
+/// The QUIC implementation repeats unacknowledged packets in pairs, and the second packet of a pair cannot be larger than the first. The
+/// settings must not cause a frame that is written without regard to this size.
+#[tokio::test]
+async fn a_peer_that_is_lost_directly_after_the_handshake_causes_no_panic() {
+    use blixard_tests::{net, udp::UdpRelay};
+
+    let lose = async |cancelled: u32| {
+        let Some(server) = net::endpoint_v6().await else {
+            return println!("skipped: the machine has no IPv6");
+        };
+        let relay = UdpRelay::before(server.bound_sockets()[0]).await.unwrap();
+        relay.delay(Duration::from_millis(20));
+        let client = net::endpoint().await;
+        let address = iroh::EndpointAddr::new(server.id()).with_ip_addr(relay.address());
+        let accepted = async { server.accept().await.unwrap().await };
+        let (dialled, accepted) = tokio::join!(client.connect(address, ALPN), accepted);
+        relay.cut(true);
+        let sides = [dialled.unwrap(), accepted.unwrap()];
+        // Each cancelled stream causes a packet with four bytes of content.
+        for _ in 0..cancelled {
+            for side in &sides {
+                side.open_uni().await.unwrap().reset(0_u32.into()).unwrap();
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let sent = || sides[0].stats().udp_tx.datagrams;
+        let before = sent();
+        while sent() < before + 10 && sides[0].close_reason().is_none() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        // A panic would have poisoned the lock of the connection.
+        for side in sides {
+            assert!(side.stats().frame_tx.reset_stream >= u64::from(cancelled));
+        }
+    };
+    futures_util::future::join_all((1..=4).map(lose)).await;
+}

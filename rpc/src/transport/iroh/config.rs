@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use iroh::{
     Endpoint, SecretKey,
-    endpoint::{AckFrequencyConfig, BindError, QuicTransportConfig, VarInt, presets::Preset},
+    endpoint::{BindError, QuicTransportConfig, VarInt, presets::Preset},
 };
 
 use crate::link::DEFAULT_MAX_CALLS;
@@ -45,18 +45,12 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 /// streams and lanes. If many streams fill the window nevertheless, acknowledged bytes first make room for the frames of lanes.
 pub const SEND_WINDOW_BYTES: u64 = 2 * CONNECTION_WINDOW_BYTES as u64;
 
-/// Number of packets after which a peer sends an acknowledgement, unless [`ACK_DELAY`] passes first. Gaps are reported immediately.
+/// Number of packets after which release 0.1.0 asked peers for an acknowledgement. No longer used.
 ///
-/// By default, QUIC acknowledges every second packet. Each acknowledgement costs both sides about as much as a small data packet. The peer
-/// is asked for fewer acknowledgements with [QUIC's acknowledgement frequency
-/// extension](https://datatracker.ietf.org/doc/draft-ietf-quic-ack-frequency/).
+/// Do not set `ack_frequency_config` on an endpoint: iroh 1.4 can then abort the process when a peer is lost directly after the handshake.
 pub const ACK_PACKETS: u32 = 40;
 
-/// Maximum time before a peer acknowledges received packets.
-///
-/// The default of QUIC is 25 ms. Together with the low number of acknowledgements, it would delay senders that wait for an acknowledgement
-/// before they send more, at the start of a connection and after losses. On links where senders have to wait, this value is small compared
-/// to the round-trip time.
+/// Time after which release 0.1.0 asked peers for an acknowledgement. No longer used: see [`ACK_PACKETS`].
 pub const ACK_DELAY: Duration = Duration::from_millis(1);
 
 /// Number of streams that a peer may open for its lanes, in addition to the streams of its calls.
@@ -69,11 +63,9 @@ pub(super) const LANE_STREAMS: u32 = 64;
 /// Does not panic, because the constants are valid.
 #[must_use]
 pub fn transport_config() -> QuicTransportConfig {
-    let mut acks = AckFrequencyConfig::default();
-    acks.ack_eliciting_threshold(VarInt::from_u32(ACK_PACKETS))
-        .max_ack_delay(Some(ACK_DELAY));
+    // `ack_frequency_config` would make uploads about a tenth faster, but must stay unset. noq (1.4 to 1.6) writes the frame of this
+    // extension without checking that the packet has room. The process aborts if a peer is lost before it has acknowledged the frame.
     QuicTransportConfig::builder()
-        .ack_frequency_config(Some(acks))
         // Streams for calls, and a lane for each priority and direction.
         .max_concurrent_bidi_streams(VarInt::from_u32(DEFAULT_MAX_CALLS + LANE_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(DEFAULT_MAX_CALLS))
