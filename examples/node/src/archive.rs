@@ -65,8 +65,10 @@ pub struct ArchiveWriter {
 #[derive(Debug)]
 struct Current {
     path: String,
-    size_bytes: u64,
-    missing_bytes: u64,
+    /// Written again when the size is known.
+    header: Header,
+    /// Position of the header in the archive.
+    offset: u64,
     hasher: blake3::Hasher,
 }
 
@@ -111,22 +113,25 @@ impl ArchiveWriter {
     /// # Errors
     ///
     /// Returns an error if the data of the previous file is incomplete, if the path is invalid, or if the disk is full.
-    pub fn begin(&mut self, path: &str, size_bytes: u64) -> io::Result<()> {
-        self.end()?;
+    pub fn begin(&mut self, path: &str) -> io::Result<()> {
+        if let Some(Current { path, .. }) = &self.current {
+            return Err(damaged(&format!(
+                "the node has sent only a part of {path:?}"
+            )));
+        }
         check_path(Path::new(path))?;
         let mut header = Header::new_gnu();
         header.set_path(path)?;
         header.set_entry_type(EntryType::Regular);
-        header.set_size(size_bytes);
         header.set_mode(0o600);
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         header.set_mtime(since.unwrap_or_default().as_secs());
-        header.set_cksum();
+        let offset = self.out.stream_position()?;
         self.out.write_all(header.as_bytes())?;
         self.current = Some(Current {
             path: path.to_owned(),
-            size_bytes,
-            missing_bytes: size_bytes,
+            header,
+            offset,
             hasher: blake3::Hasher::new(),
         });
         Ok(())
@@ -136,30 +141,35 @@ impl ArchiveWriter {
     ///
     /// # Errors
     ///
-    /// Returns an error if the file is longer than announced, or if the disk is full.
+    /// Returns an error if no file has begun, or if the disk is full.
     pub fn data(&mut self, data: &[u8]) -> io::Result<()> {
-        let missing = self.current.as_ref().map_or(0, |it| it.missing_bytes);
-        let (Some(missing), Some(current)) = (
-            missing.checked_sub(data.len() as u64),
-            self.current.as_mut(),
-        ) else {
-            return Err(damaged("the node has sent more data than it announced"));
-        };
-        current.missing_bytes = missing;
+        let current = self.current.as_mut().ok_or_else(no_file)?;
         current.hasher.update(data);
         self.out.write_all(data)
     }
 
-    fn end(&mut self) -> io::Result<()> {
-        let Some(current) = self.current.take() else {
-            return Ok(());
-        };
-        if current.missing_bytes > 0 {
-            return Err(damaged("the node has sent less data than it announced"));
+    /// Completes the current file.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file has another size than `size_bytes`, or if the disk is full.
+    pub fn end(&mut self, size_bytes: u64) -> io::Result<()> {
+        let mut current = self.current.take().ok_or_else(no_file)?;
+        let received = current.hasher.count();
+        if received != size_bytes {
+            return Err(damaged(&format!(
+                "{:?} has {size_bytes} bytes, but the node has sent {received}",
+                current.path
+            )));
         }
-        let padding = current.size_bytes.next_multiple_of(BLOCK_BYTES) - current.size_bytes;
+        let padding = size_bytes.next_multiple_of(BLOCK_BYTES) - size_bytes;
         self.out
             .write_all(&[0; BLOCK_BYTES as usize][..padding as usize])?;
+        current.header.set_size(size_bytes);
+        current.header.set_cksum();
+        self.out.seek(SeekFrom::Start(current.offset))?;
+        self.out.write_all(current.header.as_bytes())?;
+        self.out.seek(SeekFrom::End(0))?;
         let hash = current.hasher.finalize().to_hex();
         let _ = writeln!(self.sums, "{hash}  {}", current.path);
         Ok(())
@@ -171,11 +181,10 @@ impl ArchiveWriter {
     ///
     /// Returns an error if the last file is incomplete or if the disk is full.
     pub fn finish(mut self) -> io::Result<u64> {
-        self.end()?;
         let sums = std::mem::take(&mut self.sums);
-        self.begin(SUMS, sums.len() as u64)?;
+        self.begin(SUMS)?;
         self.data(sums.as_bytes())?;
-        self.end()?;
+        self.end(sums.len() as u64)?;
         self.out.write_all(&[0; END_BYTES as usize])?;
         self.out.flush()?;
         let file = self.out.get_ref().get_ref();
@@ -191,6 +200,10 @@ impl Drop for ArchiveWriter {
         // Fails if the archive is complete.
         let _ = fs::remove_file(&self.draft);
     }
+}
+
+fn no_file() -> io::Error {
+    damaged("the node has sent data without the name of a file")
 }
 
 /// Reads a whole archive, and calls `each` for its files, with their paths and sizes. The content is valid only if this function succeeds,
@@ -389,14 +402,15 @@ mod tests {
 
     fn written(path: &Path, description: &str) {
         let mut archive = ArchiveWriter::create(path).unwrap();
-        archive
-            .begin(DESCRIPTION, description.len() as u64)
-            .unwrap();
+        archive.begin(DESCRIPTION).unwrap();
         archive.data(description.as_bytes()).unwrap();
-        archive.begin(STATE, 700).unwrap();
+        archive.end(description.len() as u64).unwrap();
+        archive.begin(STATE).unwrap();
         archive.data(&[1; 300]).unwrap();
         archive.data(&[2; 400]).unwrap();
-        archive.begin("nodes/1/machines.redb", 0).unwrap();
+        archive.end(700).unwrap();
+        archive.begin("nodes/1/machines.redb").unwrap();
+        archive.end(0).unwrap();
         archive.finish().unwrap();
     }
 
@@ -448,6 +462,20 @@ mod tests {
     }
 
     #[test]
+    fn an_incomplete_file_leaves_no_archive() {
+        let folder = Folder::new("incomplete");
+        for announced in [None, Some(2), Some(4)] {
+            let mut archive = ArchiveWriter::create(&folder.0.join("b.tar")).unwrap();
+            archive.begin(STATE).unwrap();
+            archive.data(&[1; 3]).unwrap();
+            let ended = announced.map_or(Ok(()), |size_bytes| archive.end(size_bytes));
+            let error = ended.and_then(|()| archive.finish()).unwrap_err();
+            assert!(error.to_string().contains(STATE), "{error}");
+            assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 0);
+        }
+    }
+
+    #[test]
     fn newer_and_foreign_archives_are_refused() {
         let folder = Folder::new("newer");
         let path = folder.0.join("newer.tar");
@@ -457,7 +485,7 @@ mod tests {
 
         for path in ["../a", "/a", "", "a/../../b"] {
             let mut archive = ArchiveWriter::create(&folder.0.join("b.tar")).unwrap();
-            archive.begin(path, 0).unwrap_err();
+            archive.begin(path).unwrap_err();
         }
         let error = ArchiveWriter::create(&path).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);

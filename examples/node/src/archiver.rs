@@ -22,8 +22,9 @@ pub struct Archiver {
 
 #[derive(Debug)]
 enum Step {
-    Begin { path: String, size_bytes: u64 },
+    Begin { path: String },
     Data(Bytes),
+    End { size_bytes: u64 },
     Finish,
 }
 
@@ -43,8 +44,8 @@ impl Archiver {
     /// # Errors
     ///
     /// Returns the error of this step or of a previous one.
-    pub async fn begin(&mut self, path: String, size_bytes: u64) -> io::Result<()> {
-        self.send(Step::Begin { path, size_bytes }).await
+    pub async fn begin(&mut self, path: String) -> io::Result<()> {
+        self.send(Step::Begin { path }).await
     }
 
     /// Writes data of the current file.
@@ -56,6 +57,15 @@ impl Archiver {
         self.send(Step::Data(data)).await
     }
 
+    /// Completes the current file, which must have this size.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of this step or of a previous one.
+    pub async fn end(&mut self, size_bytes: u64) -> io::Result<()> {
+        self.send(Step::End { size_bytes }).await
+    }
+
     /// Completes the archive, and returns its size in bytes.
     ///
     /// # Errors
@@ -63,7 +73,7 @@ impl Archiver {
     /// Returns an error if a step has failed.
     pub async fn finish(mut self) -> io::Result<u64> {
         self.send(Step::Finish).await?;
-        self.end().await
+        self.join().await
     }
 
     /// Deletes the incomplete archive.
@@ -78,11 +88,11 @@ impl Archiver {
     async fn send(&mut self, step: Step) -> io::Result<()> {
         match self.steps.send(step).await {
             Ok(()) => Ok(()),
-            Err(_) => self.end().await.map(drop),
+            Err(_) => self.join().await.map(drop),
         }
     }
 
-    async fn end(&mut self) -> io::Result<u64> {
+    async fn join(&mut self) -> io::Result<u64> {
         match self.thread.take() {
             Some(thread) => thread.await?,
             None => Err(io::ErrorKind::BrokenPipe.into()),
@@ -94,8 +104,9 @@ impl Archiver {
 fn write(mut archive: ArchiveWriter, mut next: Receiver<Step>) -> io::Result<u64> {
     loop {
         match next.blocking_recv() {
-            Some(Step::Begin { path, size_bytes }) => archive.begin(&path, size_bytes)?,
+            Some(Step::Begin { path }) => archive.begin(&path)?,
             Some(Step::Data(data)) => archive.data(&data)?,
+            Some(Step::End { size_bytes }) => archive.end(size_bytes)?,
             Some(Step::Finish) => return archive.finish(),
             None => return Err(io::ErrorKind::Interrupted.into()),
         }

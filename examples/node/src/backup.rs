@@ -149,9 +149,10 @@ async fn write(
         match next?.part {
             BackupPart::File(file) => {
                 let path = format!("{folder}{}", file.path);
-                archive.begin(path, file.size_bytes).await?;
+                archive.begin(path).await?;
             }
             BackupPart::Data(data) => archive.data(data).await?,
+            BackupPart::End(size_bytes) => archive.end(size_bytes).await?,
             BackupPart::Notice(text) => eprintln!("{folder}: {}", OneLine(text)),
             BackupPart::Unknown => {
                 return Err("the node has a later release: use its program for the backup".into());

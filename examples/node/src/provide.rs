@@ -15,7 +15,6 @@ use tokio::{runtime::Handle, task::spawn_blocking};
 /// File that a node sends.
 pub struct Provided {
     path: String,
-    size_bytes: u64,
     content: Box<dyn Read + Send>,
 }
 
@@ -25,7 +24,6 @@ impl Provided {
     pub fn text(path: &str, text: String) -> Self {
         Self {
             path: path.to_owned(),
-            size_bytes: text.len() as u64,
             content: Box::new(Cursor::new(text)),
         }
     }
@@ -35,7 +33,6 @@ impl Provided {
     pub fn state(path: &str, state: StateExport) -> Self {
         Self {
             path: path.to_owned(),
-            size_bytes: state.size_bytes(),
             content: Box::new(state),
         }
     }
@@ -58,7 +55,6 @@ impl Provided {
                 let file = File::open(&path)?;
                 files.push(Self {
                     path: name.display().to_string(),
-                    size_bytes: file.metadata()?.len(),
                     content: Box::new(file),
                 });
             }
@@ -72,7 +68,6 @@ impl fmt::Debug for Provided {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Provided")
             .field("path", &self.path)
-            .field("size_bytes", &self.size_bytes)
             .finish_non_exhaustive()
     }
 }
@@ -88,11 +83,8 @@ pub fn send(notices: Vec<String>, files: Vec<Provided>) -> Streaming<BackUpRespo
             send(BackupPart::Notice(notice))?;
         }
         for file in files {
-            send(BackupPart::File(BackupFile {
-                path: file.path,
-                size_bytes: file.size_bytes,
-            }))?;
-            let mut content = file.content.take(file.size_bytes);
+            send(BackupPart::File(BackupFile { path: file.path }))?;
+            let (mut content, mut size_bytes) = (file.content, 0);
             loop {
                 let mut data = Vec::with_capacity(PART_BYTES);
                 let mut part = content.by_ref().take(PART_BYTES as u64);
@@ -103,8 +95,10 @@ pub fn send(notices: Vec<String>, files: Vec<Provided>) -> Streaming<BackUpRespo
                 if data.is_empty() {
                     break;
                 }
+                size_bytes += data.len() as u64;
                 send(BackupPart::Data(data.into()))?;
             }
+            send(BackupPart::End(size_bytes))?;
         }
         Ok(())
     });

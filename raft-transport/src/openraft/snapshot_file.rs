@@ -236,10 +236,8 @@ impl<W: Write> SnapshotEncoder<W> {
     }
 }
 
-/// Size of a pair in a snapshot, without the key and the value.
-pub(super) const PAIR_BYTES: u64 = 2 * size_of::<u32>() as u64;
 /// Size of the end marker and of the checksum.
-pub(super) const END_BYTES: u64 = (size_of::<u32>() + blake3::OUT_LEN) as u64;
+const END_BYTES: u64 = (size_of::<u32>() + blake3::OUT_LEN) as u64;
 
 /// Renames a file that is already synced, and syncs the new name.
 pub(super) fn put_in_place(from: &Path, to: &Path) -> io::Result<()> {

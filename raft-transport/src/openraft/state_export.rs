@@ -5,20 +5,20 @@ use std::{
     io::{self, Read},
 };
 
-use redb::{Database, OwnedRange, ReadableDatabase, ReadableTableMetadata as _};
+use redb::{Database, OwnedRange, ReadableDatabase};
 
 use super::{
     applied::Applied,
     format::Part,
-    snapshot_file::{END_BYTES, PAIR_BYTES, SnapshotEncoder},
+    snapshot_file::SnapshotEncoder,
     state::{STATE, broken, existing_table},
 };
 
 /// Consistent copy of the replicated map, which is created while it is read. Its content is that of a [`SnapshotFile`](super::SnapshotFile).
 ///
-/// It needs no space on the disk, and later changes of the map do not affect it.
+/// It needs no space on the disk, and later changes of the map do not affect it. Its size is not known in advance, because the database
+/// would have to read all pages twice.
 pub struct StateExport {
-    size_bytes: u64,
     pairs: Option<OwnedRange<&'static [u8], &'static [u8]>>,
     /// Encodes into a buffer, of which `read_bytes` were read.
     encoder: SnapshotEncoder<Vec<u8>>,
@@ -31,26 +31,15 @@ impl StateExport {
         let transaction = database.begin_read().map_err(broken)?;
         let meta = Applied::of(&transaction)?.into_meta();
         let encoder = SnapshotEncoder::new(Vec::new(), &Part(&meta))?;
-        let mut size_bytes = encoder.out.len() as u64 + END_BYTES;
-        let mut pairs = None;
-        if let Some(table) = existing_table(&transaction, STATE)? {
-            let stats = table.stats().map_err(broken)?;
-            size_bytes += stats.stored_bytes() + PAIR_BYTES * table.len().map_err(broken)?;
-            pairs = Some(table.range_owned::<&[u8]>(..).map_err(broken)?);
-        }
+        let pairs = existing_table(&transaction, STATE)?
+            .map(|table| table.range_owned::<&[u8]>(..).map_err(broken))
+            .transpose()?;
         Ok(Self {
-            size_bytes,
             pairs,
             encoder,
             read_bytes: 0,
             is_complete: false,
         })
-    }
-
-    /// Returns the size of the snapshot in bytes.
-    #[must_use]
-    pub const fn size_bytes(&self) -> u64 {
-        self.size_bytes
     }
 }
 
@@ -80,8 +69,6 @@ impl Read for StateExport {
 
 impl fmt::Debug for StateExport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateExport")
-            .field("size_bytes", &self.size_bytes)
-            .finish_non_exhaustive()
+        f.debug_struct("StateExport").finish_non_exhaustive()
     }
 }

@@ -449,10 +449,8 @@ mod tests {
             writing.commit().unwrap();
             let (_, snapshot) = store.inner.build().unwrap();
             let mut export = store.reader().export().unwrap();
-            let size_bytes = export.size_bytes();
             let mut read = Vec::new();
             export.read_to_end(&mut read).unwrap();
-            assert_eq!(read.len() as u64, size_bytes);
             assert!(read == fs::read(snapshot.path()).unwrap(), "{pairs} pairs");
         }
         fs::remove_dir_all(folder).unwrap();

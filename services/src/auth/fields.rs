@@ -80,10 +80,10 @@ fields! {
         struct NodeSettings { access: shown, authority_key: shown, carry: shown, election_timeout: shown, }
         // Only admins can create backups.
         struct BackUpResponse { part: parts, }
-        struct BackupFile { path: shown, size_bytes: shown, }
+        struct BackupFile { path: shown, }
         // Only nodes can call this method.
         struct ForwardResponse { outcome: parts, }
-        enum BackupPart { File(file: parts), Data(data: shown), Notice(text: shown), Unknown, }
+        enum BackupPart { File(file: parts), Data(data: shown), Notice(text: shown), End(size_bytes: shown), Unknown, }
         enum Outcome { Done(changed: shown), List(list: parts), Token(expires_at: shown), Joined(response: parts), Unknown, }
     }
     health {

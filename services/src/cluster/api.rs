@@ -61,7 +61,7 @@ pub trait ClusterAdmin {
     #[rpc(idempotent, max_message = "64 KiB", deadline = "30s")]
     async fn join(&self, cx: &Context, #[tag(1)] peer: NewPeer) -> Result<JoinResponse>;
 
-    /// Reads data for a backup. The response contains files, each of which begins with its name and its size.
+    /// Reads data for a backup. The response contains files, each of which begins with its name and ends with its size.
     ///
     /// Only the leader returns the replicated data, which then contains every write that was acknowledged before the call. Other members
     /// fail with `UNAVAILABLE`. Each node returns its own machines.

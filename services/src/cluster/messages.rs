@@ -275,6 +275,8 @@ pub enum BackupPart {
     Data(Bytes),
     /// Explains what the backup does not contain.
     Notice(String),
+    /// The current file is complete, and has this size in bytes.
+    End(u64),
     /// A part that this version does not know.
     #[default]
     #[unknown]
@@ -284,11 +286,10 @@ pub enum BackupPart {
 /// File of a backup.
 #[message]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[reserved(2, "size_bytes")]
 pub struct BackupFile {
     /// Relative path of the file.
     pub path: String,
-    /// Size of the file in bytes.
-    pub size_bytes: u64,
 }
 
 /// Operation that a member forwards to the leader.
