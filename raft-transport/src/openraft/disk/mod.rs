@@ -2,6 +2,7 @@
 
 mod database_file;
 mod origin;
+mod rewrites;
 mod space;
 
 pub(super) use database_file::DatabaseFile;
