@@ -6,7 +6,7 @@
 
 #![allow(clippy::unwrap_used, reason = "benchmarks say where they fail")]
 
-use std::{env, fs, path::Path, sync::Arc, time::Duration};
+use std::{env, fs, num::NonZeroU32, path::Path, sync::Arc, time::Duration};
 
 use blixard_node::{
     backup::{self, Nodes},
@@ -120,31 +120,39 @@ impl Cluster {
     async fn back_up(&self, mib: usize) {
         let archive = self.folder.path().join("quiet.tar");
         let began = Instant::now();
-        let done = backup::create(self.folder.path(), &archive, &Nodes::All).await;
+        let done = backup::create(self.folder.path(), &archive, &Nodes::All, NonZeroU32::MAX).await;
         done.unwrap();
         let quiet = mib as f64 / began.elapsed().as_secs_f64();
-        println!("backup without writes: {quiet:.0} MiB/s");
+        println!("backup without writes and without a limit: {quiet:.0} MiB/s");
         fs::remove_file(archive).unwrap();
 
         let load = Load::start(&self.client(), WRITERS, VALUE_BYTES);
-        let alone = measured(&load, async || sleep(ALONE).await).await;
-        let archive = self.folder.path().join("backup.tar");
-        let began = Instant::now();
-        let with = measured(&load, async || {
-            backup::create(self.folder.path(), &archive, &Nodes::All)
+        for _ in 0..BACKUPS {
+            let alone = measured(&load, async || sleep(ALONE).await).await;
+            let archive = self.folder.path().join("backup.tar");
+            let began = Instant::now();
+            let with = measured(&load, async || {
+                backup::create(
+                    self.folder.path(),
+                    &archive,
+                    &Nodes::All,
+                    backup::DEFAULT_RATE,
+                )
                 .await
                 .unwrap();
-        })
-        .await;
-        let took = began.elapsed();
+            })
+            .await;
+            let took = began.elapsed();
+            fs::remove_file(archive).unwrap();
+            println!(
+                "backup: {:.0} MiB/s; writes at {:.2}x ({:.0}/s without, {:.0}/s during the backup)",
+                mib as f64 / took.as_secs_f64(),
+                with.rate() / alone.rate(),
+                alone.rate(),
+                with.rate()
+            );
+        }
         load.stop().await;
-        println!(
-            "backup: {:.0} MiB/s; writes at {:.2}x ({:.0}/s without, {:.0}/s during the backup)",
-            mib as f64 / took.as_secs_f64(),
-            with.rate() / alone.rate(),
-            alone.rate(),
-            with.rate()
-        );
     }
 
     async fn replace(&mut self, mib: usize) {
@@ -238,6 +246,8 @@ fn resident_mib(pid: u32) -> u64 {
         >> 10
 }
 
+/// Number of backups under load, whose results vary.
+const BACKUPS: usize = 5;
 const WRITERS: usize = 64;
 const VALUE_BYTES: usize = 100;
 /// Duration of the measurement without a backup or a replacement.

@@ -36,11 +36,16 @@ async fn a_backup_becomes_a_new_cluster() {
     patiently(cluster.client.put("value", "backup")).await;
     let load = Load::start(&cluster.client, 2, 20);
     let unknown = Nodes::Some(BTreeSet::from([4]));
-    let failed = backup::create(cluster.folder.path(), &file, &unknown).await;
+    let failed = backup::create(cluster.folder.path(), &file, &unknown, backup::DEFAULT_RATE).await;
     assert!(failed.unwrap_err().to_string().contains("has no node 4"));
-    patiently(backup::create(cluster.folder.path(), &file, &Nodes::All))
-        .await
-        .unwrap();
+    patiently(backup::create(
+        cluster.folder.path(),
+        &file,
+        &Nodes::All,
+        backup::DEFAULT_RATE,
+    ))
+    .await
+    .unwrap();
     let book = load.stop().await;
     check(&cluster.client, &cluster.layout, &book)
         .await
@@ -138,9 +143,14 @@ async fn a_lost_node_gets_its_machines_back() {
     vms.start(web(), Change::default()).await.unwrap();
     until(&vms, VmState::Running).await;
     let file = folder.join("backup.tar");
-    patiently(backup::create(&folder, &file, &Nodes::All))
-        .await
-        .unwrap();
+    patiently(backup::create(
+        &folder,
+        &file,
+        &Nodes::All,
+        backup::DEFAULT_RATE,
+    ))
+    .await
+    .unwrap();
 
     let stop = Some(Duration::ZERO);
     vms.stop(web(), stop, Change::default()).await.unwrap();

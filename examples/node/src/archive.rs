@@ -10,7 +10,7 @@
 use std::{
     fmt::Write as _,
     fs::{self, File},
-    io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write as _},
+    io::{self, BufReader, Read, Seek as _, SeekFrom, Write as _},
     path::{Component, Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -55,7 +55,7 @@ pub struct ArchiveWriter {
     path: PathBuf,
     /// Name of the file until it is complete. Deleted on drop.
     draft: PathBuf,
-    out: BufWriter<PacedFile>,
+    out: PacedFile,
     /// Content of [`SUMS`].
     sums: String,
     current: Option<Current>,
@@ -102,7 +102,7 @@ impl ArchiveWriter {
         Ok(Self {
             path: path.to_owned(),
             draft,
-            out: BufWriter::with_capacity(BUFFER_BYTES, PacedFile::new(file)),
+            out: PacedFile::new(file).uncached(),
             sums: String::new(),
             current: None,
         })
@@ -186,8 +186,7 @@ impl ArchiveWriter {
         self.data(sums.as_bytes())?;
         self.end(sums.len() as u64)?;
         self.out.write_all(&[0; END_BYTES as usize])?;
-        self.out.flush()?;
-        let file = self.out.get_ref().get_ref();
+        let file = self.out.get_ref();
         file.sync_all()?;
         let size_bytes = file.metadata()?.len();
         fs::rename(&self.draft, &self.path)?;

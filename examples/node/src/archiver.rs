@@ -1,6 +1,11 @@
 //! [`Archiver`]: writes a backup while its next data is received.
 
-use std::io;
+use std::{
+    io,
+    num::NonZeroU32,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use tokio::{
@@ -29,13 +34,13 @@ enum Step {
 }
 
 impl Archiver {
-    /// Starts the thread.
+    /// Starts the thread, which writes at most `max_rate` MiB per second.
     #[must_use]
-    pub fn new(archive: ArchiveWriter) -> Self {
+    pub fn new(archive: ArchiveWriter, max_rate: NonZeroU32) -> Self {
         let (steps, next) = channel(QUEUED);
         Self {
             steps,
-            thread: Some(spawn_blocking(|| write(archive, next))),
+            thread: Some(spawn_blocking(move || write(archive, next, max_rate))),
         }
     }
 
@@ -101,11 +106,22 @@ impl Archiver {
 }
 
 /// Performs the steps. If they end early, the incomplete archive is deleted.
-fn write(mut archive: ArchiveWriter, mut next: Receiver<Step>) -> io::Result<u64> {
+fn write(
+    mut archive: ArchiveWriter,
+    mut next: Receiver<Step>,
+    max_rate: NonZeroU32,
+) -> io::Result<u64> {
+    let mut pace = Pace {
+        max_rate,
+        due: Instant::now(),
+    };
     loop {
         match next.blocking_recv() {
             Some(Step::Begin { path }) => archive.begin(&path)?,
-            Some(Step::Data(data)) => archive.data(&data)?,
+            Some(Step::Data(data)) => {
+                archive.data(&data)?;
+                sleep(pace.pause_after(data.len(), Instant::now()));
+            }
             Some(Step::End { size_bytes }) => archive.end(size_bytes)?,
             Some(Step::Finish) => return archive.finish(),
             None => return Err(io::ErrorKind::Interrupted.into()),
@@ -113,5 +129,48 @@ fn write(mut archive: ArchiveWriter, mut next: Receiver<Step>) -> io::Result<u64
     }
 }
 
+/// Limits the rate of the data. The node sends no faster than the archive is written.
+struct Pace {
+    max_rate: NonZeroU32,
+    /// Time at which the data so far is complete at the maximum rate.
+    due: Instant,
+}
+
+impl Pace {
+    fn pause_after(&mut self, written_bytes: usize, now: Instant) -> Duration {
+        let mib = written_bytes as f64 / f64::from(1 << 20);
+        let earliest = now.checked_sub(MAX_CATCH_UP).unwrap_or(now);
+        self.due = self.due.max(earliest) + Duration::from_secs_f64(mib) / self.max_rate.get();
+        let pause = self.due.saturating_duration_since(now);
+        if pause < MIN_PAUSE {
+            Duration::ZERO
+        } else {
+            pause
+        }
+    }
+}
+
+/// Longest delay of the disk or the node that the backup makes up for.
+const MAX_CATCH_UP: Duration = Duration::from_secs(1);
+/// Shorter pauses are combined, because each pause wakes several threads.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// Number of parts that wait for the disk.
 const QUEUED: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rate_is_limited_also_after_a_delay() {
+        let start = Instant::now();
+        let mut pace = Pace {
+            max_rate: NonZeroU32::new(100).unwrap(),
+            due: start,
+        };
+        for (at_ms, mib, pause_ms) in [(0, 1, 0), (0, 9, 100), (600, 50, 0), (60_000, 150, 500)] {
+            let pause = pace.pause_after(mib << 20, start + Duration::from_millis(at_ms));
+            assert_eq!(pause, Duration::from_millis(pause_ms), "at {at_ms} ms");
+        }
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    num::NonZeroU32,
     path::Path,
     time::{Duration, Instant},
 };
@@ -27,16 +28,25 @@ pub enum Nodes {
     Some(BTreeSet<u64>),
 }
 
+/// Default limit of a backup in MiB per second: slightly less than a link with 1 Gbit/s carries, so that other calls still have room.
+pub const DEFAULT_RATE: NonZeroU32 = NonZeroU32::new(105).unwrap();
+
 /// Creates a backup of a running cluster. It contains every write that was acknowledged before the call, and the machines of the nodes.
+/// The nodes send at most `max_rate` MiB per second.
 ///
 /// # Errors
 ///
 /// Returns an error and leaves no file if the cluster has no leader, if a node does not respond, or if the archive cannot be written.
-pub async fn create(folder: &Path, path: &Path, nodes: &Nodes) -> Result<(), Failure> {
+pub async fn create(
+    folder: &Path,
+    path: &Path,
+    nodes: &Nodes,
+    max_rate: NonZeroU32,
+) -> Result<(), Failure> {
     let archive = ArchiveWriter::create(path)?;
     // TCP carries large files with about half the processor time of QUIC.
     let admin = Admin::preferring(Prefer::Grpc, folder).await?;
-    let mut archive = Archiver::new(archive);
+    let mut archive = Archiver::new(archive, max_rate);
     let written = write_all(&admin, &mut archive, folder, nodes).await;
     admin.close().await;
     let chosen = match written {

@@ -68,6 +68,9 @@ enum Command {
         /// Nodes whose machines the backup contains: `all`, `none`, or ids such as `1,3`
         #[arg(long, value_name = "IDS", default_value = "all", value_parser = nodes)]
         nodes: Nodes,
+        /// Maximum speed in MiB per second; a slower backup delays the clients of the cluster less
+        #[arg(long, value_name = "MIB", default_value_t = backup::DEFAULT_RATE)]
+        max_rate: std::num::NonZeroU32,
     },
     /// Checks that a backup is complete and was not changed
     Verify {
@@ -213,7 +216,8 @@ async fn run(command: Option<Command>) -> Result<(), Failure> {
             folder,
             archive,
             nodes,
-        }) => backup::create(&folder, &archive, &nodes).await,
+            max_rate,
+        }) => backup::create(&folder, &archive, &nodes, max_rate).await,
         Some(Command::Verify { archive }) => backup::verify(&archive),
         Some(Command::Restore {
             archive,
