@@ -1,14 +1,12 @@
 //! Quickstart: declare a service as a trait, serve it over iroh and call it.
 //!
 //! The trait contains one method for each kind of call. Run the client and the server in one process with `cargo run
-//! --example quickstart`. To use two processes, run `-- serve` in one, and `-- call <TICKET> <NAME>` in the other.
+//! --example quickstart`. To use two processes, run `-- serve` in one, and `-- call <TICKET> <NAME>` in the other. With
+//! `-- serve <KEY_FILE>`, the ticket stays valid after a restart.
 
-use std::{error::Error, time::Duration};
+use std::error::Error;
 
-use blixard_rpc::{
-    Channel, Result, Router, Streaming, iroh_service, message,
-    transport::iroh::{IrohConnector, IrohPeer, IrohServer, SecretKey, bind, presets},
-};
+use blixard_rpc::{Result, Streaming, iroh_service, message, serve};
 
 // Messages are ordinary structs.
 #[message]
@@ -57,14 +55,6 @@ impl Greeter for MyGreeter {
     }
 }
 
-// The client connects with a ticket, which contains the key and the addresses of the server.
-async fn connect(ticket: &str) -> Result<GreeterClient, Box<dyn Error>> {
-    let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
-    let peer: IrohPeer = ticket.parse()?;
-    let connection = IrohConnector::new(endpoint).dial(peer).await?;
-    Ok(GreeterClient::new(Channel::new(connection)))
-}
-
 // The client implements the same trait, so calls look like local method calls.
 async fn every_shape(greeter: impl Greeter) -> Result<()> {
     greeter.note("no answer is needed".into()).await;
@@ -84,26 +74,27 @@ async fn every_shape(greeter: impl Greeter) -> Result<()> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    if let ["call", ticket, name] = args[..] {
-        let greeting = connect(ticket).await?.greet(name.into(), false).await?;
-        println!("{}", greeting.text);
-        return Ok(());
-    }
-
-    let router = Router::new().add(GreeterServer::new(MyGreeter));
-    let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
-    let server = IrohServer::new(router).spawn(endpoint);
-    let ticket = server.peer().ticket();
+    let server = serve(GreeterServer::new(MyGreeter));
     match args[..] {
-        [] => every_shape(connect(&ticket).await?).await?,
-        ["serve"] => {
-            println!("{ticket}");
-            eprintln!("serving until Ctrl-C; elsewhere: quickstart -- call <TICKET> <NAME>");
-            tokio::signal::ctrl_c().await?;
+        [] => {
+            let server = server.spawn().await?;
+            // A ticket contains the key and the addresses of the server.
+            every_shape(GreeterClient::connect(server.ticket()).await?).await?;
+            server.shutdown().await;
         }
-        _ => return Err("usage: quickstart [serve | call <TICKET> <NAME>]".into()),
+        ["serve", ref key_file @ ..] if key_file.len() <= 1 => {
+            eprintln!("serving until Ctrl-C; elsewhere: quickstart -- call <TICKET> <NAME>");
+            // Prints the ticket, and serves until a signal arrives.
+            match key_file {
+                [path] => server.key_file(path).await?,
+                _ => server.await?,
+            }
+        }
+        ["call", ticket, name] => {
+            let greeter = GreeterClient::connect(ticket).await?;
+            println!("{}", greeter.greet(name.into(), false).await?.text);
+        }
+        _ => return Err("usage: quickstart [serve [KEY_FILE] | call <TICKET> <NAME>]".into()),
     }
-    // Calls in flight have five seconds to complete.
-    server.shutdown(Duration::from_secs(5)).await;
     Ok(())
 }

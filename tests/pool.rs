@@ -157,7 +157,7 @@ async fn calls_to_an_unreachable_peer_fail_at_once_with_the_reason() {
     assert_eq!(status.code(), Code::Unavailable);
     assert!(!status.was_accepted());
     let id = peer.id.to_string();
-    for part in [id.as_str(), "300ms", "the next attempt is made in"] {
+    for part in [id.as_str(), "did not answer within 0.3 seconds"] {
         assert!(
             status.message().contains(part),
             "{status} does not contain {part}"

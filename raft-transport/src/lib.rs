@@ -10,7 +10,16 @@
 //! - [`Engine`] receives requests and messages. [`Transport::server`] serves an engine and passes it the id of the authenticated sender.
 //!   Callers that are not members of the cluster never reach the engine.
 //!
-//! The features `openraft` and `tikv` contain adapters for the engines openraft and TiKV's `raft`.
+//! # Cargo features
+//!
+//! | Feature | Adds |
+//! |---|---|
+//! | `iroh` (default) | connections to members over iroh |
+//! | `grpc` | connections to members over gRPC with mutual TLS |
+//! | `openraft` | the network of openraft, and its storage on redb |
+//! | `tikv` | an adapter for TiKV's `raft`, whose build runs `protoc` |
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod class;
 mod config;

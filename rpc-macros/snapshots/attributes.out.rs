@@ -27,40 +27,37 @@ pub(crate) trait Attributes: ::core::marker::Send + ::core::marker::Sync + 'stat
     > + ::core::marker::Send;
 }
 ///The request of [`Tagged`](Attributes::tagged).
-#[allow(missing_docs, missing_debug_implementations, non_snake_case, private_interfaces)]
+#[allow(deprecated)]
 #[::blixard_rpc::message]
 #[proto_name("EverythingTaggedRequest")]
 pub(crate) struct AttributesTaggedRequest {
     /// Name of the person.
     #[tag(4)]
+    ///
     pub(crate) name: String,
+    ///
     pub(crate) limit: u32,
 }
 ///The request of [`OneTagged`](Attributes::one_tagged).
-#[allow(missing_docs, missing_debug_implementations, non_snake_case, private_interfaces)]
+#[allow(deprecated)]
 #[::blixard_rpc::message]
 #[proto_name("EverythingOneTaggedRequest")]
 pub(crate) struct AttributesOneTaggedRequest {
     #[tag(1)]
+    ///
     pub(crate) after: Duration,
 }
-///Client of [`Attributes`]. Implements the trait: each method sends one call through the channel.
-#[deprecated(note = "too much")]
-#[derive(::core::clone::Clone, ::core::fmt::Debug)]
-pub(crate) struct AttributesClient<C = ::blixard_rpc::codegen::Channel>(
-    ::blixard_rpc::codegen::Client<C>,
-);
-///Server of [`Attributes`]. Add it to a router to serve an implementation of the trait.
-#[deprecated(note = "too much")]
-#[allow(dead_code)]
-pub(crate) type AttributesServer<T> = ::blixard_rpc::codegen::Server<
-    AttributesService,
-    T,
->;
-///Represents the service `demo.v1.Everything`, which [`Attributes`] declares.
-#[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
-pub(crate) struct AttributesService;
-#[allow(dead_code, non_snake_case, deprecated)]
+::blixard_rpc::set_prefix_in_iroh_service_to_rename_this_type! {
+    pub (crate) : #[doc =
+    "Client of [`Attributes`]. Implements the trait: each method sends one call through the channel."]
+    #[deprecated(note = "too much")] AttributesClient, #[doc =
+    "Server of [`Attributes`]. Add it to a router to serve an implementation of the trait."]
+    #[deprecated(note = "too much")] AttributesServer, #[doc =
+    "Represents the service `demo.v1.Everything`, which `Attributes` declares."]
+    __Attributes::AttributesService
+}
+use ::blixard_rpc::ConnectClient as _;
+#[allow(deprecated)]
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     use __rpc::NoDetail as _;
@@ -71,7 +68,7 @@ const _: () = {
         )
         .with_deprecated();
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
-        AttributesService::descriptor,
+        __Attributes::AttributesService::descriptor,
         [
             __rpc::unary::<(), ()>("/demo.v1.Everything/Renamed")
                 .with_error(__rpc::ErrorOf::<Failure>::DETAIL)
@@ -91,14 +88,14 @@ const _: () = {
             >("/demo.v1.Everything/OneTagged"),
         ],
     );
-    impl AttributesService {
+    impl __Attributes::AttributesService {
         ///Returns the static description of the service: its names, messages and settings.
         #[must_use]
         pub(crate) fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
     }
-    impl<__T: Attributes> __rpc::Service<__T> for AttributesService {
+    impl<__T: Attributes> __rpc::Service<__T> for __Attributes::AttributesService {
         const NAME: &'static str = "demo.v1.Everything";
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE

@@ -16,24 +16,23 @@ trait Conditional: ::core::marker::Send + ::core::marker::Sync + 'static {
 #[cfg(feature = "extra")]
 #[cfg(unix)]
 ///The request of [`Extra`](Conditional::extra).
-#[allow(missing_docs, missing_debug_implementations, non_snake_case, private_interfaces)]
 #[::blixard_rpc::message]
 struct ConditionalExtraRequest {
+    ///
     a: u32,
+    ///
     b: u32,
 }
-///Client of [`Conditional`]. Implements the trait: each method sends one call through the channel.
-#[derive(::core::clone::Clone, ::core::fmt::Debug)]
-struct ConditionalClient<C = ::blixard_rpc::codegen::Channel>(
-    ::blixard_rpc::codegen::Client<C>,
-);
-///Server of [`Conditional`]. Add it to a router to serve an implementation of the trait.
-#[allow(dead_code)]
-type ConditionalServer<T> = ::blixard_rpc::codegen::Server<ConditionalService, T>;
-///Represents the service `Conditional`, which [`Conditional`] declares.
-#[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
-struct ConditionalService;
-#[allow(dead_code, non_snake_case)]
+::blixard_rpc::set_prefix_in_iroh_service_to_rename_this_type! {
+    pub (self) : #[doc =
+    "Client of [`Conditional`]. Implements the trait: each method sends one call through the channel."]
+    ConditionalClient, #[doc =
+    "Server of [`Conditional`]. Add it to a router to serve an implementation of the trait."]
+    ConditionalServer, #[doc =
+    "Represents the service `Conditional`, which `Conditional` declares."]
+    __Conditional::ConditionalService
+}
+use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
@@ -42,7 +41,7 @@ const _: () = {
         __METHODS,
     );
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
-        ConditionalService::descriptor,
+        __Conditional::ConditionalService::descriptor,
         [
             __rpc::unary::<(), ()>("/Conditional/First"),
             #[cfg(feature = "extra")]
@@ -51,14 +50,14 @@ const _: () = {
             __rpc::unary::<(), ()>("/Conditional/Last"),
         ],
     );
-    impl ConditionalService {
+    impl __Conditional::ConditionalService {
         ///Returns the static description of the service: its names, messages and settings.
         #[must_use]
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
     }
-    impl<__T: Conditional> __rpc::Service<__T> for ConditionalService {
+    impl<__T: Conditional> __rpc::Service<__T> for __Conditional::ConditionalService {
         const NAME: &'static str = "Conditional";
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE

@@ -51,11 +51,16 @@ const _: () = {
         }
     }
     impl ::core::fmt::Display for BankError {
-        #[allow(unused_variables)]
         fn fmt(&self, __f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
             match self {
-                Self::NoAccount { id } => ::core::write!(__f, "no account {id}"),
-                Self::Broke(value) => ::core::write!(__f, "{value} is missing"),
+                Self::NoAccount { id } => {
+                    let _ = &id;
+                    ::core::write!(__f, "no account {id}")
+                }
+                Self::Broke(value) => {
+                    let _ = &value;
+                    ::core::write!(__f, "{value} is missing")
+                }
                 Self::Closed => ::core::write!(__f, "closed"),
                 Self::Other(status) => ::core::fmt::Display::fmt(status, __f),
             }

@@ -33,24 +33,23 @@ pub trait Greeter: ::core::marker::Send + ::core::marker::Sync + 'static {
     ) -> impl ::core::future::Future<Output = ()> + ::core::marker::Send;
 }
 ///The request of [`Greet`](Greeter::greet).
-#[allow(missing_docs, missing_debug_implementations, non_snake_case, private_interfaces)]
 #[::blixard_rpc::message]
 pub struct GreeterGreetRequest {
+    ///
     pub name: String,
+    ///
     pub polite: bool,
 }
-///Client of [`Greeter`]. Implements the trait: each method sends one call through the channel.
-#[derive(::core::clone::Clone, ::core::fmt::Debug)]
-pub struct GreeterClient<C = ::blixard_rpc::codegen::Channel>(
-    ::blixard_rpc::codegen::Client<C>,
-);
-///Server of [`Greeter`]. Add it to a router to serve an implementation of the trait.
-#[allow(dead_code)]
-pub type GreeterServer<T> = ::blixard_rpc::codegen::Server<GreeterService, T>;
-///Represents the service `demo.v1.Greeter`, which [`Greeter`] declares.
-#[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
-pub struct GreeterService;
-#[allow(dead_code, non_snake_case)]
+::blixard_rpc::set_prefix_in_iroh_service_to_rename_this_type! {
+    pub : #[doc =
+    "Client of [`Greeter`]. Implements the trait: each method sends one call through the channel."]
+    GreeterClient, #[doc =
+    "Server of [`Greeter`]. Add it to a router to serve an implementation of the trait."]
+    GreeterServer, #[doc =
+    "Represents the service `demo.v1.Greeter`, which `Greeter` declares."]
+    __Greeter::GreeterService
+}
+use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
@@ -59,7 +58,7 @@ const _: () = {
         __METHODS,
     );
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
-        GreeterService::descriptor,
+        __Greeter::GreeterService::descriptor,
         [
             __rpc::unary::<GreeterGreetRequest, Greeting>("/demo.v1.Greeter/Greet")
                 .with_docs("Greets one person."),
@@ -75,14 +74,14 @@ const _: () = {
                 .with_argument("event", ""),
         ],
     );
-    impl GreeterService {
+    impl __Greeter::GreeterService {
         ///Returns the static description of the service: its names, messages and settings.
         #[must_use]
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
     }
-    impl<__T: Greeter> __rpc::Service<__T> for GreeterService {
+    impl<__T: Greeter> __rpc::Service<__T> for __Greeter::GreeterService {
         const NAME: &'static str = "demo.v1.Greeter";
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE

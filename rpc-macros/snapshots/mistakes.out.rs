@@ -9,34 +9,26 @@ pub trait Mistakes: ::core::marker::Send + ::core::marker::Sync + 'static {
         name: &str,
     ) -> impl ::core::future::Future<Output = ()> + ::core::marker::Send;
 }
-///Client of [`Mistakes`]. Implements the trait: each method sends one call through the channel.
-#[derive(::core::clone::Clone, ::core::fmt::Debug)]
-pub struct MistakesClient<C = ::blixard_rpc::codegen::Channel>(
-    ::blixard_rpc::codegen::Client<C>,
-);
-///Server of [`Mistakes`]. Add it to a router to serve an implementation of the trait.
-#[allow(dead_code)]
-pub type MistakesServer<T> = ::blixard_rpc::codegen::Server<MistakesService, T>;
-///Represents the service `Mistakes`, which [`Mistakes`] declares.
-#[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
-pub struct MistakesService;
+::blixard_rpc::set_prefix_in_iroh_service_to_rename_this_type! {
+    pub : #[doc =
+    "Client of [`Mistakes`]. Implements the trait: each method sends one call through the channel."]
+    MistakesClient, #[doc =
+    "Server of [`Mistakes`]. Add it to a router to serve an implementation of the trait."]
+    MistakesServer, #[doc =
+    "Represents the service `Mistakes`, which `Mistakes` declares."]
+    __Mistakes::MistakesService
+}
+use ::blixard_rpc::ConnectClient as _;
 #[allow(deprecated, unused, clippy::all)]
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
-    impl MistakesService {
+    impl __Mistakes::MistakesService {
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             ::core::unreachable!()
         }
     }
-    impl<__C: __rpc::Dispatch + __rpc::Clone> MistakesClient<__C> {
-        pub fn new(channel: __C) -> Self {
-            Self(__rpc::Client::new(channel))
-        }
-        pub fn with(&self, options: impl __rpc::Into<__rpc::CallOptions>) -> Self {
-            Self(self.0.with(options))
-        }
-    }
-    impl<__T: Mistakes> __rpc::Service<__T> for MistakesService {
+    ::blixard_rpc::__client!(pub MistakesClient);
+    impl<__T: Mistakes> __rpc::Service<__T> for __Mistakes::MistakesService {
         const NAME: &'static str = "";
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             ::core::unreachable!()
@@ -64,7 +56,7 @@ const _: () = {
     }
 };
 ::core::compile_error! {
-    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `file_descriptor_set`, `crate`"
+    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `prefix`, `file_descriptor_set`, `crate`"
 }
 ::core::compile_error! {
     "a method cannot be generic, because both sides must know the types that are sent: write concrete types"

@@ -15,6 +15,7 @@ mod runtime;
 mod service;
 #[cfg(test)]
 mod snapshots;
+mod source;
 mod span;
 mod types;
 
@@ -56,8 +57,8 @@ pub fn iroh_service(settings: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// The documentation of the module `message` of `blixard_rpc` lists the protobuf type of each Rust type.
 ///
-/// The attribute also derives `Serialize` and `Deserialize`, so your crate needs no dependency on serde. Other attributes of the item
-/// are kept.
+/// The attribute also implements serde's `Serialize` and `Deserialize`, unless the type derives them. Your own derives and `#[serde(..)]`
+/// attributes apply to other formats, and have no effect on calls. Other attributes of the item are kept.
 #[proc_macro_attribute]
 pub fn message(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut arguments = arguments.into();
@@ -73,7 +74,16 @@ pub fn message(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// Implementation detail of `#[message]`. Write `#[message]` instead.
 #[proc_macro_derive(
     Message,
-    attributes(convert, tag, unknown, prost, within, reserved, proto_name)
+    attributes(
+        convert,
+        tag,
+        unknown,
+        prost,
+        within,
+        reserved,
+        proto_name,
+        message_runtime
+    )
 )]
 pub fn derive_message(item: TokenStream) -> TokenStream {
     let item = syn::parse_macro_input!(item as syn::DeriveInput);

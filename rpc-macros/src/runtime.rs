@@ -8,7 +8,7 @@ use std::{cell::RefCell, env, fs, path::Path as FilePath};
 
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
-use syn::{Attribute, Ident, LitStr, Path, Token, parse::Parser};
+use syn::{Attribute, Ident, Path, parse::Parser};
 
 /// Path of the runtime. `None` stands for `::blixard_rpc`.
 pub(crate) struct Runtime {
@@ -27,16 +27,12 @@ impl Runtime {
         }
     }
 
-    /// Returns the path in the attributes of an item: the one in `#[rpc(crate = path)]`, or the one that `#[message]` has passed to serde.
+    /// Returns the path in the attributes of an item: the one in `#[rpc(crate = path)]`, or the one that `#[message]` has passed to its derive.
     pub(crate) fn of_item(attrs: &[Attribute]) -> Self {
         let settings = attrs.iter().find_map(|attr| {
             let tokens = &attr.meta.require_list().ok()?.tokens;
-            if attr.path().is_ident("rpc") {
-                return set(tokens.clone());
-            }
-            let serde = (attr.path().is_ident("serde")).then(|| text(tokens.clone()))??;
-            let path = serde.strip_suffix("::codegen::serde")?;
-            syn::parse_str(path).ok()
+            let is_ours = attr.path().is_ident("rpc") || attr.path().is_ident("message_runtime");
+            is_ours.then(|| set(tokens.clone()))?
         });
         Self {
             is_set: settings.is_some(),
@@ -86,10 +82,6 @@ impl Runtime {
                     replaced.set_span(group.span());
                     out.extend([TokenTree::Group(replaced)]);
                 }
-                TokenTree::Literal(literal) => match replaced(path, literal.to_token_stream()) {
-                    Some(text) => text.to_tokens(&mut out),
-                    None => literal.to_tokens(&mut out),
-                },
                 token => token.to_tokens(&mut out),
             }
         }
@@ -102,17 +94,6 @@ fn is_name(token: &TokenTree) -> bool {
     syn::parse2::<Ident>(token.to_token_stream()).is_ok()
 }
 
-/// Returns a string for serde with the other path.
-fn replaced(path: &Path, literal: TokenStream) -> Option<LitStr> {
-    let literal: LitStr = syn::parse2(literal).ok()?;
-    // Tokens that were converted to text have spaces between them.
-    let text = literal.value().replace(":: blixard_rpc", "::blixard_rpc");
-    text.contains(CODEGEN).then(|| {
-        let path = path.to_token_stream().to_string().replace(' ', "");
-        LitStr::new(&text.replace("::blixard_rpc", &path), literal.span())
-    })
-}
-
 /// Returns the value of `crate = path` in the settings of a macro.
 fn set(settings: TokenStream) -> Option<Path> {
     let tokens: Vec<TokenTree> = settings.into_iter().collect();
@@ -122,16 +103,6 @@ fn set(settings: TokenStream) -> Option<Path> {
     let value = tokens[at + 2..].iter();
     let value = value.take_while(|it| it.to_string() != ",").cloned();
     Path::parse_mod_style.parse2(value.collect()).ok()
-}
-
-/// Returns the value of `crate = ".."`.
-fn text(tokens: TokenStream) -> Option<String> {
-    let parse = |input: syn::parse::ParseStream<'_>| {
-        input.parse::<Token![crate]>()?;
-        input.parse::<Token![=]>()?;
-        input.parse::<LitStr>()
-    };
-    parse.parse2(tokens).ok().map(|text| text.value())
 }
 
 thread_local! {
@@ -234,7 +205,6 @@ fn statements(manifest: &str) -> Vec<String> {
 
 const PACKAGE: &str = "\"blixard-rpc\"";
 const NAME: &str = "blixard_rpc";
-const CODEGEN: &str = "::blixard_rpc::codegen";
 /// Attribute that generated code applies to its messages.
 const MESSAGE: &str = "::blixard_rpc::message";
 
@@ -290,14 +260,12 @@ mod tests {
     fn the_path_is_replaced_everywhere() {
         let code = quote! {
             #[::blixard_rpc::message]
-            #[serde(with = "<T as ::blixard_rpc::codegen::Convert<:: blixard_rpc :: Text>>::serialize")]
             struct It(::blixard_rpc::codegen::Channel, other::blixard_rpc::It);
         };
         let settings = quote!(package = "a.v1", crate = facade::rpc);
         let out = Runtime::of(&settings).apply(code).to_string();
         let expected = quote! {
             #[facade::rpc::message(crate = facade::rpc)]
-            #[serde(with = "<T as facade::rpc::codegen::Convert<facade::rpc :: Text>>::serialize")]
             struct It(facade::rpc::codegen::Channel, other::blixard_rpc::It);
         };
         assert_eq!(out, expected.to_string());

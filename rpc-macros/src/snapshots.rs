@@ -139,12 +139,7 @@ fn half_typed_input_is_still_a_trait() {
         out
     };
     let rest = "async fn other (& self , a : u32) -> Result < u32 > ;";
-    let trait_and_client = [
-        "trait Store :",
-        "fn other",
-        "struct StoreClient",
-        "impl < __C : __rpc :: Dispatch",
-    ];
+    let trait_and_client = ["trait Store ", "fn other", "StoreClient ,", "__client !"];
     for half in [
         "",
         "async fn get(&self, key: ) -> Result<String>;",

@@ -13,8 +13,13 @@ pub(crate) fn peel(ty: &Type) -> &Type {
 
 /// Returns the last segment of a path if its name is `name`.
 pub(crate) fn named<'a>(ty: &'a Type, name: &str) -> Option<&'a PathSegment> {
+    last(ty).filter(|last| last.ident == name)
+}
+
+/// Returns the last segment of a path.
+pub(crate) fn last(ty: &Type) -> Option<&PathSegment> {
     match peel(ty) {
-        Type::Path(TypePath { path, .. }) => path.segments.last().filter(|last| last.ident == name),
+        Type::Path(TypePath { path, .. }) => path.segments.last(),
         _ => None,
     }
 }

@@ -10,7 +10,10 @@ use blixard_rpc::method::{ServiceDescriptor, file_descriptor_set, proto_files};
 use prost_types::FileDescriptorSet;
 use protox::{
     Compiler,
-    file::{ChainFileResolver, DescriptorSetFileResolver, GoogleFileResolver, IncludeFileResolver},
+    file::{
+        ChainFileResolver, DescriptorSetFileResolver, FileResolver, GoogleFileResolver,
+        IncludeFileResolver,
+    },
 };
 
 use crate::{
@@ -49,6 +52,7 @@ impl Golden {
         let folder = folder.into();
         let set = file_descriptor_set(services).map_err(|error| Error::new("", error))?;
         let texts = proto_files(services).map_err(|error| Error::new("", error))?;
+        check_texts(&texts, &set)?;
         let mut files: Vec<_> = texts
             .into_iter()
             .map(|(name, text)| File {
@@ -128,13 +132,7 @@ impl Golden {
 
     /// Parses the checked-in schema. `new` provides existing files that the schema imports.
     fn old(&self, new: &FileDescriptorSet) -> Result<FileDescriptorSet, Error> {
-        let mut resolver = ChainFileResolver::new();
-        resolver.add(IncludeFileResolver::new(self.folder.clone()));
-        // Resolves imports of existing schemas that are outside of the folder.
-        resolver.add(DescriptorSetFileResolver::new(new.clone()));
-        resolver.add(GoogleFileResolver::new());
-        let mut compiler = Compiler::with_file_resolver(resolver);
-        compiler.include_imports(true);
+        let mut compiler = compiler(IncludeFileResolver::new(self.folder.clone()), new);
         for file in self.files.iter().filter(|file| file.old.is_some()) {
             let path = self.folder.join(&file.name);
             compiler
@@ -178,6 +176,39 @@ impl fmt::Display for Golden {
         }
         Ok(())
     }
+}
+
+/// Creates a compiler for the files of `own`. `others` provides the existing schemas that these files import.
+fn compiler(own: impl FileResolver + 'static, others: &FileDescriptorSet) -> Compiler {
+    let mut resolver = ChainFileResolver::new();
+    resolver.add(own);
+    resolver.add(DescriptorSetFileResolver::new(others.clone()));
+    resolver.add(GoogleFileResolver::new());
+    let mut compiler = Compiler::with_file_resolver(resolver);
+    compiler.include_imports(true);
+    compiler
+}
+
+/// Compiles the generated files, so that an invalid file is neither written nor accepted.
+fn check_texts(texts: &[(String, String)], others: &FileDescriptorSet) -> Result<(), Error> {
+    struct Texts(Vec<(String, String)>);
+
+    impl FileResolver for Texts {
+        fn open_file(&self, name: &str) -> Result<protox::file::File, protox::Error> {
+            match self.0.iter().find(|(known, _)| known == name) {
+                Some((_, text)) => protox::file::File::from_source(name, text),
+                None => Err(protox::Error::file_not_found(name)),
+            }
+        }
+    }
+
+    let mut compiler = compiler(Texts(texts.to_vec()), others);
+    for (name, _) in texts {
+        compiler
+            .open_file(name)
+            .map_err(|error| Error::new(format!("protoc would reject {name}: "), error))?;
+    }
+    Ok(())
 }
 
 /// Returns the paths of all `.proto` files in `folder/below`, including subfolders, relative to `folder`.

@@ -17,7 +17,7 @@ pub use prost;
 pub use serde;
 
 pub use crate::{
-    call::{Codec, Context, Fallible, Request, Response, Streaming, fails_with},
+    call::{Codec, Context, Fallible, IsContext, Request, Response, Streaming, fails_with},
     client::{CallOptions, Client},
     code::Code,
     describe::{
@@ -35,7 +35,7 @@ pub use crate::{
         Schema, TypeBody, TypeInfo, Value, ValueType, VariantInfo, VariantPayload, WireType,
         convert, delimited,
         field::{self, describe as describe_value, put_nested},
-        prost_field,
+        prost_field, serial,
     },
     server::{Call, Server, Service},
     status::{Result, Status},
@@ -44,7 +44,7 @@ pub use crate::{
 /// Result of a service for one call. The name is short because it occurs in every expansion.
 pub type Answer = Result<Response>;
 
-/// Implements `Message` for a type that has [`Fields`] and serde's traits.
+/// Implements `Message` for a type that has [`Fields`] and `Serial`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __message {
@@ -112,7 +112,7 @@ macro_rules! __message {
     };
 }
 
-/// Implements `Value` for a type that is [`Numbered`] and has serde's traits.
+/// Implements `Value` for a type that is [`Numbered`] and has `Serial`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __enumeration {
@@ -309,14 +309,66 @@ macro_rules! __value_by_serde {
             &self,
             serializer: S,
         ) -> $crate::codegen::Result<S::Ok, S::Error> {
-            $crate::codegen::serde::Serialize::serialize(self, serializer)
+            $crate::codegen::serial::Serial::write(self, serializer)
         }
 
         #[inline]
         fn deserialize<'de, D: $crate::codegen::serde::Deserializer<'de>>(
             deserializer: D,
         ) -> $crate::codegen::Result<Self, D::Error> {
-            $crate::codegen::serde::Deserialize::deserialize(deserializer)
+            $crate::codegen::serial::Serial::read(deserializer)
+        }
+    };
+}
+
+/// Implements a trait of serde for a message.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __serde {
+    (Serialize for $type:ty) => {
+        impl $crate::codegen::serde::Serialize for $type {
+            fn serialize<__S: $crate::codegen::serde::Serializer>(
+                &self,
+                serializer: __S,
+            ) -> $crate::codegen::serial::Written<__S> {
+                $crate::codegen::Field::serialize(self, serializer)
+            }
+        }
+    };
+    (Deserialize for $type:ty) => {
+        impl<'de> $crate::codegen::serde::Deserialize<'de> for $type {
+            fn deserialize<__D: $crate::codegen::serde::Deserializer<'de>>(
+                deserializer: __D,
+            ) -> $crate::codegen::Result<Self, __D::Error> {
+                $crate::codegen::Field::deserialize(deserializer)
+            }
+        }
+    };
+}
+
+/// Declares the generated types. If the name of a type is in use, the error of the compiler contains the name of this macro.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! set_prefix_in_iroh_service_to_rename_this_type {
+    (
+        pub $(($($scope:tt)*))?:
+        $(#[$of_client:meta])* $client:ident,
+        $(#[$of_server:meta])* $server:ident,
+        $(#[$of_marker:meta])* $module:ident::$marker:ident
+    ) => {
+        $(#[$of_client])*
+        #[derive(::core::clone::Clone, ::core::fmt::Debug)]
+        pub $(($($scope)*))? struct $client<C = $crate::Channel>($crate::codegen::Client<C>);
+
+        $(#[$of_server])*
+        pub $(($($scope)*))? type $server<T> = $crate::codegen::Server<$module::$marker, T>;
+
+        // Traits often have names such as `VmService`. A conflict with an import, unlike one with a declaration, has no follow-up errors.
+        pub $(($($scope)*))? use $module::$marker;
+        mod $module {
+            $(#[$of_marker])*
+            #[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
+            pub struct $marker;
         }
     };
 }
@@ -340,6 +392,12 @@ macro_rules! __client {
                 options: impl $crate::codegen::Into<$crate::codegen::CallOptions>,
             ) -> Self {
                 Self(self.0.with(options))
+            }
+        }
+
+        impl $crate::ConnectClient for $client {
+            fn from_connected(channel: $crate::Channel) -> Self {
+                Self::new(channel)
             }
         }
     };

@@ -32,7 +32,9 @@
 //! # Ok::<_, Status>(())
 //! ```
 //!
-//! To serve the same router on a network, pass it to `transport::iroh::IrohServer` or to `transport::grpc::GrpcServer`.
+//! On a network, `serve(router).key_file("server.key").await` prints a ticket, and `GreeterClient::connect(ticket).await` returns a client.
+//!
+//! **Start with the [guide].** It also has [tables for users of tonic, tarpc and irpc](guide::migrating).
 //!
 //! # Concepts
 //!
@@ -50,6 +52,7 @@
 //! | [`call`] | requests, responses, streams, and the [`Context`] of a handler |
 //! | [`client`] | [`CallOptions`]: deadline, metadata and priority of a call |
 //! | [`server`] | the [`Router`] and the servers of single services |
+//! | [`setup`] | `serve` and [`connect`]: servers and clients in one expression |
 //! | [`transport`] | in memory, iroh and gRPC |
 //! | [`pool`] | [`Pool`]: reuses connections to peers, reconnects and retries |
 //! | [`middleware`] | layers for deadlines, limits, retries, authorization, tracing and metrics |
@@ -72,7 +75,15 @@
 //! | `grpc-reflection` | the module `reflection` |
 //! | `chrono`, `jiff` | times of these crates in messages |
 //! | `config` | configuration of a [`runner`] from a TOML file and environment variables |
+//! | `json` | `Json<T>`, which sends any serde type |
+//! | `opentelemetry`, `opentelemetry-0-32`, `opentelemetry-0-33` | [distributed traces](middleware::Trace#opentelemetry), for the versions 0.31, 0.32 and 0.33 |
 //! | `testing` | the module `testing` |
+//!
+//! # Platforms
+//!
+//! The tests run on Linux (x86-64). macOS and Windows should work, but were not tested.
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 extern crate self as blixard_rpc;
 
@@ -89,6 +100,8 @@ pub mod client;
 pub mod code;
 pub mod codec;
 pub mod dispatch;
+#[cfg(any(doc, doctest))]
+pub mod guide;
 #[cfg_attr(doc, doc(hidden))]
 pub mod link;
 pub mod message;
@@ -103,6 +116,7 @@ pub mod proto;
 pub mod reflection;
 pub mod runner;
 pub mod server;
+pub mod setup;
 pub mod status;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -111,6 +125,9 @@ pub mod transport;
 pub mod wire;
 
 mod block_on;
+mod explain;
+#[cfg(any(feature = "iroh", all(feature = "config", feature = "grpc-tls")))]
+mod key_file;
 #[cfg_attr(
     not(all(feature = "iroh", feature = "grpc")),
     allow(dead_code, reason = "each transport uses a part")
@@ -136,6 +153,14 @@ pub use message::Message;
 pub use metadata::Metadata;
 pub use method::Priority;
 pub use pool::{Pool, PoolConfig, PooledChannel};
+#[cfg(feature = "json")]
+#[doc(inline)]
+pub use proto::Json;
+#[doc(inline)]
+pub use proto::Postcard;
 pub use server::Router;
+pub use setup::{ConnectClient, connect};
+#[cfg(feature = "iroh")]
+pub use setup::{Reach, serve};
 pub use status::{Result, Status};
 pub use transport::Memory;

@@ -31,6 +31,8 @@ struct Inner {
     source: Option<Arc<dyn StdError + Send + Sync>>,
     accepted: bool,
     wrong_codec: bool,
+    /// Whether the message says in plain words what the source says.
+    explains_source: bool,
 }
 
 /// A typed detail of a [`Status`], in the form of a [`google.protobuf.Any`](https://protobuf.dev/programming-guides/proto3/#any).
@@ -103,6 +105,7 @@ impl Status {
             source: None,
             accepted: true,
             wrong_codec: false,
+            explains_source: false,
         }))
     }
 
@@ -220,6 +223,7 @@ impl fmt::Debug for Status {
             source,
             accepted,
             wrong_codec: _,
+            explains_source: _,
         } = &*self.0;
         let mut out = f.debug_struct("Status");
         out.field("code", code).field("message", message);
@@ -240,13 +244,23 @@ impl fmt::Debug for Status {
 }
 
 impl Status {
+    /// Sets a source that the message explains already. Only `{:#?}` prints such a source.
+    #[cfg(feature = "iroh")]
+    pub(crate) fn with_explained_source(
+        mut self,
+        source: impl StdError + Send + Sync + 'static,
+    ) -> Self {
+        self.0.explains_source = true;
+        self.with_source(source)
+    }
+
     /// Writes the [`Display`](fmt::Display) text, followed by the sources, the details and the metadata. Sources are formatted with
     /// `Display`.
     fn fmt_line(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let inner = &*self.0;
         fmt::Display::fmt(self, f)?;
         let mut printed = inner.message.clone();
-        let mut source = StdError::source(self);
+        let mut source = unexplained_source(self);
         for _ in 0..MAX_SOURCES {
             let Some(error) = source else { break };
             let text = error.to_string();
@@ -256,7 +270,7 @@ impl Status {
                 write!(f, "; caused by: {}", OneLine(&text))?;
                 printed = text;
             }
-            source = error.source();
+            source = unexplained_source(error);
         }
         if !inner.accepted {
             f.write_str("; not accepted")?;
@@ -271,6 +285,15 @@ impl Status {
         }
         Ok(())
     }
+}
+
+fn unexplained_source<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> Option<&'a (dyn StdError + 'static)> {
+    let is_explained = error
+        .downcast_ref()
+        .is_some_and(|it: &Status| it.0.explains_source);
+    error.source().filter(|_| !is_explained)
 }
 
 /// Maximum number of nested sources that are printed.

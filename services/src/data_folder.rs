@@ -99,7 +99,10 @@ impl DataFolder {
 }
 
 /// Returns the id of the data folder that contains a file, directly or in a subfolder, or `None` if the folder has no identity.
-#[cfg(any(feature = "image-host", feature = "vm-host"))]
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 pub(crate) fn id_of(file: &Path) -> io::Result<Option<String>> {
     let folders = file.ancestors().skip(1).take(2);
     let mut identities = folders.map(|folder| folder.join(IDENTITY));

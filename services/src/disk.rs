@@ -52,7 +52,7 @@ pub(crate) fn find(images: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// Returns the path at which an image with this name would be created. The path is always below the folder `images`.
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub(crate) fn place(images: &Path, name: &str) -> Result<PathBuf> {
     check_name(name)?;
     let mut folder = images.to_owned();
@@ -110,7 +110,7 @@ pub(crate) fn hash(path: &Path, is_awaited: impl Fn() -> bool) -> io::Result<(u6
 const HASHED_AT_ONCE: u64 = 64 << 20;
 
 /// Checks that a raw image does not start like an encrypted disk or another image format.
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub(crate) fn header_of_raw(header: &[u8]) -> Result<(), &'static str> {
     match OTHERS.iter().find(|(magic, _)| header.starts_with(magic)) {
         Some((_, why)) => Err(why),
@@ -153,7 +153,7 @@ pub(crate) fn header_of_qcow2(header: &[u8]) -> Result<u64, &'static str> {
 }
 
 /// Magic bytes of other formats, with the error message for each.
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 const OTHERS: [(&[u8], &str); 5] = [
     (
         b"QFI\xfb",

@@ -15,23 +15,48 @@
 //!
 //! The folder `proto/` contains the `.proto` files for clients in other languages. They are generated from the
 //! traits: `cargo run --example schema -- write services/proto`.
+//!
+//! # Cargo features
+//!
+//! Clients need no feature. On other platforms than the listed ones, a feature adds nothing.
+//!
+//! | Feature | Adds | Platforms |
+//! |---|---|---|
+//! | `auth` | roles of peers, loaded from a file | all |
+//! | `iroh` | connections of an iroh endpoint in the status service | all |
+//! | `stored` | format and owner of database files, for the other crates of Blixard | all |
+//! | `node-host` | the probe for disk space | Unix |
+//! | `image-host` | storage and transfer of images | Unix |
+//! | `vm-host` | machines on QEMU | Linux |
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "auth")]
 pub mod auth;
 pub mod cluster;
 pub mod data_folder;
-#[cfg(any(feature = "image-host", feature = "vm-host"))]
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 mod database;
-#[cfg(any(feature = "image-host", feature = "vm-host"))]
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 mod disk;
-#[cfg(any(feature = "image-host", feature = "node-host", feature = "vm-host"))]
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "node-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 mod disk_space;
 pub mod health;
 pub mod image;
 pub mod node;
 #[doc(hidden)]
 pub mod paced_file;
-#[cfg(any(feature = "auth", feature = "vm-host"))]
+#[cfg(any(feature = "auth", all(feature = "vm-host", target_os = "linux")))]
 mod permit;
 pub mod raft;
 #[doc(hidden)]

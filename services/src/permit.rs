@@ -27,7 +27,7 @@ impl Permit {
     }
 
     /// Returns the permit of a call. Without the layer `Access`, every caller has the permission.
-    #[cfg(feature = "vm-host")]
+    #[cfg(all(feature = "vm-host", target_os = "linux"))]
     pub(crate) fn of(cx: &blixard_rpc::Context) -> Self {
         let permit = cx.extension::<Self>().cloned();
         permit.unwrap_or_else(|| Self(Arc::new(|| Ok(()))))

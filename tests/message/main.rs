@@ -6,6 +6,7 @@
 )]
 
 mod budget;
+mod embedded;
 mod existing;
 mod golden;
 mod kinds;

@@ -182,10 +182,6 @@ impl Running {
 
 /// Returns a status without its ports, addresses and times, so that equal failures are counted together.
 fn without_numbers(outcome: &str) -> String {
-    let outcome = outcome
-        .split("; the next attempt")
-        .next()
-        .unwrap_or_default();
     let mut without_numbers = String::new();
     for letter in outcome.chars() {
         match letter {

@@ -5,4 +5,5 @@
 mod agreed;
 mod buf;
 mod named;
+mod protoc;
 mod stock;

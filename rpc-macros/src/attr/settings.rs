@@ -16,6 +16,7 @@ use crate::errors::Errors;
 pub(crate) struct ServiceSettings {
     pub(crate) package: Option<String>,
     pub(crate) name: Option<String>,
+    pub(crate) prefix: Option<Ident>,
     pub(crate) file_descriptor_set: Option<TokenStream>,
 }
 
@@ -41,6 +42,14 @@ pub(crate) fn service_settings(tokens: TokenStream, errors: &Errors) -> ServiceS
             out.package = package(&setting, errors);
         } else if setting.is("name") {
             out.name = wire_name(&setting, "Greeter", errors);
+        } else if setting.is("prefix") {
+            if let Some(text) = setting.text("GreeterApi", errors) {
+                let invalid = |_| {
+                    r#"a prefix begins the names of types: write `prefix = "GreeterApi"`"#
+                        .to_owned()
+                };
+                out.prefix = or_report(&text, text.parse().map_err(invalid), errors);
+            }
         } else if setting.is("file_descriptor_set") {
             out.file_descriptor_set = setting.expression("pb::FILE_DESCRIPTOR_SET", errors);
         } else if setting.is("crate") {
@@ -138,7 +147,7 @@ pub(crate) fn variant_settings<'a>(
     out
 }
 
-const SERVICE_KEYS: &[&str] = &["package", "name", "file_descriptor_set", "crate"];
+const SERVICE_KEYS: &[&str] = &["package", "name", "prefix", "file_descriptor_set", "crate"];
 
 const SERVICE_EXAMPLE: &str = r#"package = "demo.v1", name = "Greeter""#;
 

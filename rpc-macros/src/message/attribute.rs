@@ -1,10 +1,10 @@
-//! `#[message]`: adds the derives, and tells serde how to encode each field.
+//! `#[message]`: adds the derive, and the implementations that do not depend on `#[cfg]` inside of the item.
 
 use proc_macro2::{Delimiter, Group, Punct, Spacing, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
 use syn::{
-    Attribute, Data, DataStruct, DeriveInput, Field, Fields, Ident, Item, LitStr, Path, Token,
-    Type, parse_quote, punctuated::Punctuated, spanned::Spanned,
+    Attribute, Data, DataStruct, DeriveInput, Field, Fields, Item, Path, Token, Type, parse_quote,
+    punctuated::Punctuated, spanned::Spanned, visit_mut::VisitMut,
 };
 
 use super::{
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     errors::unparsed,
+    source::attributes_above,
     types::{arguments, named},
 };
 
@@ -85,8 +86,11 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
             "`#[message]` takes no arguments; fields and variants take `#[tag(n)]`, `#[prost]` and `#[unknown]`",
         );
     }
-    parse::refuse_serde(&input.attrs, &mut errors);
-    refuse_serde_derives(&input.attrs, &mut errors);
+    let attrs = [attributes_above(), input.attrs.clone()].concat();
+    let (writes, reads) = (derives(&attrs, "Serialize"), derives(&attrs, "Deserialize"));
+    if !writes && !reads {
+        RefuseSerde(&mut errors).visit_derive_input_mut(&mut input);
+    }
     // With `#[cfg]` inside of the item, the fields are known only when the derive runs, after the compiler has evaluated `#[cfg]`. The derive
     // then reports the same mistakes.
     if !parse::has_cfg(&input.data)
@@ -100,23 +104,40 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
         let stub = expand::stub(&input);
         return quote!(#error #input #stub);
     }
-    prepare(&mut input);
-    let key = is_key(&input).then(|| {
-        let ident = &input.ident;
-        quote!(impl ::blixard_rpc::codegen::Key for #ident {})
-    });
+    add_repr(&mut input);
+    let ident = &input.ident;
+    let key = is_key(&input).then(|| quote!(impl ::blixard_rpc::codegen::Key for #ident {}));
     let converters = converters(&input);
+    let mut attrs = input.attrs.iter();
+    let is_deprecated = attrs.any(|attr| attr.path().is_ident("deprecated"));
+    let allow = is_deprecated.then(|| quote!(#[allow(deprecated)]));
+    let serialize = (!writes).then(|| quote!(::blixard_rpc::__serde!(Serialize for #ident);));
+    let deserialize = (!reads).then(|| quote!(::blixard_rpc::__serde!(Deserialize for #ident);));
+    let input = with_empty_generics(&input);
     quote! {
-        #[derive(
-            ::blixard_rpc::codegen::serde::Serialize,
-            ::blixard_rpc::codegen::serde::Deserialize,
-            ::blixard_rpc::Message,
-        )]
-        #[serde(crate = "::blixard_rpc::codegen::serde")]
+        #[derive(::blixard_rpc::Message)]
+        #[message_runtime(crate = ::blixard_rpc)]
         #input
-        #key
-        #(#converters)*
+        #allow
+        const _: () = {
+            #serialize
+            #deserialize
+            #key
+            #(#converters)*
+        };
     }
+}
+
+/// Adds `<>` to the name. Otherwise the compiler would suggest a type parameter for an unknown type, and would then report the type twice.
+fn with_empty_generics(input: &DeriveInput) -> TokenStream {
+    let tokens = input.to_token_stream().into_iter();
+    let tokens = tokens.map(|token| match token {
+        TokenTree::Ident(name) if name == input.ident && input.generics.params.is_empty() => {
+            quote!(#name<>)
+        }
+        token => token.into(),
+    });
+    tokens.collect()
 }
 
 /// Implements the conversions that consist of two functions, once for each type.
@@ -208,55 +229,35 @@ const KEYS: [&str; 20] = [
     "EndpointId",
 ];
 
-/// Reports the derives of serde's traits, which would conflict with those that `#[message]` adds.
-fn refuse_serde_derives(attrs: &[Attribute], errors: &mut Errors) {
+/// Returns whether the attributes derive the trait of serde with this name.
+fn derives(attrs: &[Attribute], name: &str) -> bool {
     let derives = attrs.iter().filter(|attr| attr.path().is_ident("derive"));
     let mut traits = derives.flat_map(|attr| {
         let traits = attr.parse_args_with(Punctuated::<Path, Token![,]>::parse_terminated);
         traits.unwrap_or_default()
     });
-    let is_serde = |path: &Path| {
-        let last = path.segments.last();
-        last.is_some_and(|last| last.ident == "Serialize" || last.ident == "Deserialize")
-    };
-    // One error, because both traits have the same remedy.
-    if let Some(first) = traits.find(is_serde) {
-        errors.add_at(
-            first,
-            "`#[message]` derives serde's `Serialize` and `Deserialize`: remove them here",
-        );
-    }
+    traits.any(|path| {
+        let mut names = path.segments.iter().rev().map(|it| it.ident.to_string());
+        // Other crates, such as rkyv, have traits with the same names.
+        names.next().is_some_and(|last| last == name)
+            && names
+                .next()
+                .is_none_or(|module| module.starts_with("serde"))
+    })
 }
 
-/// Reports an error unless `#[message]` has prepared the item.
-pub(super) fn require_message_attribute(input: &DeriveInput) -> syn::Result<()> {
-    let mut fields: Box<dyn Iterator<Item = &Field>> = match &input.data {
-        Data::Struct(data) => Box::new(data.fields.iter()),
-        Data::Enum(data) => Box::new(data.variants.iter().flat_map(|variant| &variant.fields)),
-        Data::Union(_) => Box::new(std::iter::empty()),
-    };
-    if fields.all(|field| field.attrs.iter().any(parse::is_generated_serde)) {
-        return Ok(());
-    }
-    Err(syn::Error::new(
-        input.ident.span(),
-        "write `#[message]` instead of `#[derive(Message)]`: the attribute also derives the serde traits that postcard needs",
-    ))
-}
+/// Reports and removes attributes of serde, in an item without a derive that reads them.
+struct RefuseSerde<'a>(&'a mut Errors);
 
-/// Tells serde how to encode each field, and adds the representation that numbered variants need.
-fn prepare(input: &mut DeriveInput) {
-    let own = &input.ident;
-    match &mut input.data {
-        Data::Struct(data) => add_serde_paths(own, &mut data.fields),
-        Data::Enum(data) => {
-            for variant in &mut data.variants {
-                add_serde_paths(own, &mut variant.fields);
-            }
+impl VisitMut for RefuseSerde<'_> {
+    fn visit_attributes_mut(&mut self, attrs: &mut Vec<Attribute>) {
+        for attribute in attrs.extract_if(.., |it| it.path().is_ident("serde")) {
+            self.0.add_at(
+                attribute,
+                "attributes of serde have no effect on calls: remove this attribute, or derive `Serialize` and `Deserialize` to apply it to other formats",
+            );
         }
-        Data::Union(_) => {}
     }
-    add_repr(input);
 }
 
 /// Adds `#[repr(i32)]` to enums with numbered variants. Rust requires a representation if another variant has data.
@@ -273,59 +274,10 @@ fn add_repr(input: &mut DeriveInput) {
     }
 }
 
-/// Tells serde to encode the fields with the traits of the runtime. The path has the span of the field's type, so that the compiler reports
-/// an unsupported type there. The derive requires the same trait at the same span, so the compiler reports the type only once.
-fn add_serde_paths(own: &Ident, fields: &mut Fields) {
-    for field in fields {
-        let prost = field.attrs.iter().any(|attr| attr.path().is_ident("prost"));
-        let by = match Conversion::of(field, &mut Errors(None)) {
-            Some(conversion) => {
-                let by = without_self(own, conversion.by(&quote!(::blixard_rpc::codegen)));
-                format!("convert::ConvertedField<{by}, _>")
-            }
-            None if prost => "prost_field::ProstField<_>".to_owned(),
-            None => "Field".to_owned(),
-        };
-        let ty = without_self(own, field.ty.to_token_stream()).to_string();
-        let span = field.ty.span();
-        if ty.contains('$') {
-            // `$crate` has no meaning inside of a string, so the path cannot contain the type.
-            let module = if prost { "prost_field" } else { "field" };
-            let with = LitStr::new(&format!("{}{module}", parse::CODEGEN_PATH), span);
-            field.attrs.push(parse_quote!(#[serde(with = #with)]));
-        } else {
-            let path = |method: &str| {
-                LitStr::new(
-                    &format!("<{ty} as {}{by}>::{method}", parse::CODEGEN_PATH),
-                    span,
-                )
-            };
-            let (serialize, deserialize) = (path("serialize"), path("deserialize"));
-            field.attrs.push(
-                parse_quote!(#[serde(serialize_with = #serialize, deserialize_with = #deserialize)]),
-            );
-        }
-    }
-}
-
-/// Replaces `Self` by the name of the type, because `Self` is a different type in the code that serde generates.
-fn without_self(own: &Ident, tokens: TokenStream) -> TokenStream {
-    tokens
-        .into_iter()
-        .map(|token| match token {
-            TokenTree::Ident(ident) if ident == "Self" => own.clone().into(),
-            TokenTree::Group(group) => {
-                Group::new(group.delimiter(), without_self(own, group.stream())).into()
-            }
-            token => token,
-        })
-        .collect()
-}
-
-/// Removes the attributes that only the derives understand, and the numbers of variants, which the compiler could report again.
+/// Removes the attributes that only the derive understands, and the numbers of variants, which the compiler could report again.
 fn strip(input: &mut DeriveInput) {
     let clean = |attrs: &mut Vec<Attribute>| {
-        attrs.retain(|attr| !parse::is_helper(attr) && !attr.path().is_ident("serde"));
+        attrs.retain(|attr| !parse::is_helper(attr));
     };
     let clean_fields = |fields: &mut Fields| {
         for field in fields {

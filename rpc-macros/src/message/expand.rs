@@ -1,13 +1,14 @@
 //! Generates code from the model, without further checks.
 
-use proc_macro2::{Literal, Span, TokenStream};
-use quote::{ToTokens, format_ident, quote, quote_spanned};
-use syn::{DeriveInput, Ident, Type, spanned::Spanned};
+use proc_macro2::{Literal, TokenStream};
+use quote::{ToTokens, quote};
+use syn::{DeriveInput, Ident, Type};
 
-use super::model::{
-    Field, Kind, Message, Number, Payload, Reserved, Variant, name, snake, value_name,
+use super::{
+    model::{Field, Kind, Message, Number, Payload, Reserved, Variant, name, snake, value_name},
+    paths::{pattern, slots, trait_function},
+    serial::serial,
 };
-use crate::span::at;
 
 /// Generates the complete expansion of the derive.
 pub(super) fn expand(message: &Message) -> TokenStream {
@@ -49,6 +50,7 @@ fn expand_struct(message: &Message, fields: &[Field]) -> TokenStream {
         &quote!(old),
         &quote!(__rpc::Option::Some(#pattern)),
     );
+    let serial = serial(message);
     quote! {
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
@@ -69,6 +71,7 @@ fn expand_struct(message: &Message, fields: &[Field]) -> TokenStream {
                 }
             }
 
+            #serial
             ::blixard_rpc::__message!(#ident);
         };
     }
@@ -82,14 +85,11 @@ fn expand_oneof(
     let ident = &message.ident;
     let type_name = name(ident);
     let info = info(message, {
-        let oneof = if variants
-            .iter()
-            .any(|variant| snake(&variant.ident) == "kind")
-        {
-            "variant"
-        } else {
-            "kind"
-        };
+        let mut names = ["kind", "variant"]
+            .map(str::to_owned)
+            .into_iter()
+            .chain((2..).map(|it| format!("variant{it}")));
+        let oneof = names.find(|name| variants.iter().all(|it| snake(&it.ident) != *name));
         let infos = variants.iter().map(variant_info);
         let unknown = match unknown {
             Some((_, place)) => quote!(__rpc::Option::Some(#place)),
@@ -166,6 +166,7 @@ fn expand_oneof(
             quote!(__rpc::Result::Err(__rpc::DecodeError::unset(#type_name)))
         }
     };
+    let serial = serial(message);
     quote! {
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
@@ -198,6 +199,7 @@ fn expand_oneof(
                 }
             }
 
+            #serial
             ::blixard_rpc::__message!(#ident);
         };
     }
@@ -224,6 +226,7 @@ fn expand_enum(
         .iter()
         .map(|number| Literal::i32_unsuffixed(number.number))
         .collect();
+    let serial = serial(message);
     quote! {
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
@@ -246,6 +249,7 @@ fn expand_enum(
                 }
             }
 
+            #serial
             ::blixard_rpc::__enumeration!(#ident);
         };
     }
@@ -253,7 +257,6 @@ fn expand_enum(
 
 fn expand_newtype(message: &Message, ty: &Type, is_container: bool) -> TokenStream {
     let ident = &message.ident;
-    let ty = at(ty.span(), ty);
     if is_container {
         quote!(::blixard_rpc::__field!(#ident, #ty);)
     } else {
@@ -346,14 +349,6 @@ fn variant_path(variant: &Variant) -> TokenStream {
     quote!(Self::#ident)
 }
 
-/// Generates a pattern that binds the fields of a struct or variant to `f0`, `f1` and so on. These names cannot conflict with names of
-/// fields.
-fn pattern(path: &TokenStream, fields: &[Field]) -> TokenStream {
-    let idents = fields.iter().map(|field| &field.ident);
-    let slots = slots(fields);
-    quote!(#path { #(#idents: #slots),* })
-}
-
 /// Generates code that writes the fields in the order of their tags, as prost does.
 fn put_fields(fields: &[Field]) -> TokenStream {
     let mut order: Vec<_> = fields.iter().zip(slots(fields)).collect();
@@ -418,17 +413,4 @@ fn take_fields(
 /// Returns the path of the trait function `method` for a field.
 fn field_function(field: &Field, method: &str) -> TokenStream {
     trait_function(&field.ty, &field.by, method)
-}
-
-/// Returns the path `<ty as by>::method`. All tokens have the span of the type, like the paths for serde in `attribute`, so the compiler
-/// reports a type without the trait only once.
-fn trait_function(ty: &Type, by: &TokenStream, method: &str) -> TokenStream {
-    let span = ty.span();
-    let (ty, by) = (at(span, ty), at(span, by));
-    let method = format_ident!("{method}", span = Span::call_site().located_at(span));
-    quote_spanned!(span=> <#ty as __rpc::#by>::#method)
-}
-
-fn slots(fields: &[Field]) -> Vec<Ident> {
-    (0..fields.len()).map(|at| format_ident!("f{at}")).collect()
 }

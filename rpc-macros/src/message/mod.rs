@@ -5,18 +5,17 @@ mod errors;
 mod expand;
 mod model;
 mod parse;
+mod paths;
+mod serial;
 
 pub(crate) use attribute::attribute;
 
 use proc_macro2::TokenStream;
 use syn::DeriveInput;
 
-/// Expands the derive on `input`, or reports all mistakes. Only `#[message]` may add the derive, because the attribute also tells serde how
-/// to encode the fields. Without this, the two codecs would differ.
+/// Expands the derive on `input`, or reports all mistakes.
 pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
-    match parse::message(input)
-        .and_then(|message| attribute::require_message_attribute(input).map(|()| message))
-    {
+    match parse::message(input) {
         Ok(message) => expand::expand(&message),
         Err(error) => {
             let error = error.into_compile_error();

@@ -13,6 +13,8 @@ pub(super) struct Message {
     pub(super) within: Option<Ident>,
     pub(super) reserved: Reserved,
     pub(super) deprecated: bool,
+    /// Whether the type is a struct without braces.
+    pub(super) is_unit: bool,
     pub(super) kind: Kind,
 }
 

@@ -193,11 +193,19 @@ fn display(error: &RpcError) -> TokenStream {
             }
             Payload::Fields(fields) => (names(fields), message.clone()),
         };
-        Some(quote!(#(#cfgs)* Self::#ident #pattern => ::core::write!(__f, #message)))
+        // The message need not contain every field.
+        let used = match payload {
+            Payload::Nothing => Vec::new(),
+            Payload::Value { .. } => vec![Ident::new("value", message.span())],
+            Payload::Fields(fields) => fields.iter().map(|it| it.ident.clone()).collect(),
+        };
+        Some(quote!(#(#cfgs)* Self::#ident #pattern => {
+            #(let _ = &#used;)*
+            ::core::write!(__f, #message)
+        }))
     });
     quote! {
         impl ::core::fmt::Display for #ident {
-            #[allow(unused_variables)]
             fn fmt(&self, __f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
                 match self {
                     #(#arms,)*

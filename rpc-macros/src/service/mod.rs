@@ -6,13 +6,23 @@ mod model;
 mod parse;
 mod raw;
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Span, TokenStream};
 
-use crate::errors::Errors;
+use crate::{errors::Errors, source::attributes_above};
 
 /// Expands `#[iroh_service(settings)]` on `item`.
 pub(crate) fn attribute(settings: TokenStream, item: TokenStream) -> TokenStream {
     let errors = Errors::default();
+    if is_below_automock() {
+        // mockall copies this attribute to the items of the mock. Only the trait reports the mistake.
+        errors.push(syn::Error::new(
+            Span::call_site(),
+            "write `#[iroh_service]` above `#[automock]`",
+        ));
+        if parse::raw_trait(item.clone(), &Errors::default()).is_none() {
+            return item;
+        }
+    }
     let Some(input) = parse::raw_trait(item.clone(), &errors) else {
         return errors.with(item);
     };
@@ -21,6 +31,14 @@ pub(crate) fn attribute(settings: TokenStream, item: TokenStream) -> TokenStream
     if errors.is_empty() {
         expand::service(&service)
     } else {
-        errors.with(expand::fallback(&input))
+        errors.with(expand::fallback(&input, &service.prefix))
     }
+}
+
+/// Returns whether mockall has expanded the trait first.
+fn is_below_automock() -> bool {
+    attributes_above().iter().any(|attr| {
+        let last = attr.path().segments.last();
+        last.is_some_and(|last| last.ident == "automock")
+    })
 }

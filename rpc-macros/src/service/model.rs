@@ -1,7 +1,7 @@
 //! Model of a valid service: `parse` creates the model, and `expand` generates code from it. The model cannot represent invalid input.
 
-use proc_macro2::{Group, TokenStream};
-use quote::format_ident;
+use proc_macro2::{Group, Span, TokenStream};
+use quote::{format_ident, quote};
 use syn::{Attribute, Ident, Signature, Type, Visibility, ext::IdentExt};
 
 use crate::attr::MethodSettings;
@@ -14,6 +14,8 @@ pub(crate) struct Service {
     pub(crate) docs: String,
     pub(crate) vis: Visibility,
     pub(crate) ident: Ident,
+    /// Beginning of the names of generated types.
+    pub(crate) prefix: Ident,
     /// Name with the package: `demo.v1.Greeter`.
     pub(crate) full_name: String,
     /// Expression for the descriptor set of an existing `.proto` file.
@@ -97,11 +99,11 @@ pub(crate) enum Response {
 
 impl Service {
     pub(crate) fn client(&self) -> Ident {
-        client(&self.ident)
+        client(&self.prefix)
     }
 
-    pub(crate) fn marker(&self) -> Ident {
-        marker(&self.ident)
+    pub(crate) fn marker(&self) -> TokenStream {
+        marker(&self.prefix)
     }
 
     /// Returns whether the trait has `#[deprecated]`.
@@ -127,7 +129,7 @@ impl Service {
     pub(crate) fn request(&self, method: &Method) -> Ident {
         format_ident!(
             "{}{}Request",
-            self.ident.unraw(),
+            self.prefix.unraw(),
             method.name,
             span = method.signature.ident.span()
         )
@@ -166,9 +168,11 @@ pub(crate) fn server(service: &Ident) -> Ident {
     format_ident!("{}Server", service.unraw(), span = service.span())
 }
 
-/// Returns the name of the type that represents the service: `GreeterService`.
-pub(crate) fn marker(service: &Ident) -> Ident {
-    format_ident!("{}Service", service.unraw(), span = service.span())
+/// Returns the path of the type that represents the service: `__Greeter::GreeterService`.
+pub(crate) fn marker(service: &Ident) -> TokenStream {
+    let module = format_ident!("__{}", service.unraw(), span = Span::call_site());
+    let name = format_ident!("{}Service", service.unraw(), span = Span::call_site());
+    quote!(#module::#name)
 }
 
 /// Returns the default name of a method on the wire: `say_hello` becomes `SayHello`.

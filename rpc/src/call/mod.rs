@@ -18,6 +18,8 @@ mod standing;
 pub use crate::codec::Codec;
 pub use certificate::Certificate;
 pub use context::Context;
+#[doc(hidden)]
+pub use context::IsContext;
 pub use error::CallError;
 #[doc(hidden)]
 pub use error::{Fallible, fails_with};

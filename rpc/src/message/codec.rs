@@ -1,12 +1,11 @@
 //! [`Message`], and the codecs for `#[message]` types: protobuf, based on the fields, and postcard, based on serde.
 
 use bytes::{Bytes, BytesMut};
-use serde::{Serialize, de::DeserializeOwned};
 
 use super::postcard::Reader;
 use crate::{
     codec::Codec,
-    proto::{DecodeError, Fields, Input, Schema, refused},
+    proto::{DecodeError, Fields, Input, Schema, Value, field::WireRef, refused},
     status::{Result, Status},
 };
 
@@ -14,8 +13,9 @@ use crate::{
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent as a message of its own",
     label = "not a message",
-    note = "Duration, aliases, and lists in a stream are fields of messages: write `#[tag(1)]` before the argument, which makes it one; wrap a result or the item of a stream in a `#[message]` struct",
-    note = "a struct or enum of your own needs `#[message]`"
+    note = "aliases, and lists, times and addresses in a stream, are fields of messages: write `#[tag(1)]` before the argument, which makes it one; wrap a result or the item of a stream in a `#[message]` struct",
+    note = "a struct or enum of your own needs `#[message]`; `Json<T>` and `Postcard<T>` send any type of serde",
+    note = "a type that prost generated needs prost 0.14; another name for `Streaming` must end with `Stream` or `Streaming`"
 )]
 pub trait Message: Sized + Send + 'static {
     /// Appends the encoded message to `out`.
@@ -66,13 +66,13 @@ pub trait Message: Sized + Send + 'static {
 ///
 /// # Errors
 /// Returns `INTERNAL` if the value cannot be represented.
-pub fn encode<T: Fields + Serialize>(value: &T, codec: Codec, out: &mut BytesMut) -> Result<()> {
+pub fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) -> Result<()> {
     let written = match codec {
         Codec::Protobuf => {
             value.put_fields(out);
             Ok(())
         }
-        Codec::Postcard => postcard::serialize_with_flavor(value, Append(out)),
+        Codec::Postcard => postcard::serialize_with_flavor(&WireRef(value), Append(out)),
     };
     check_refused()?;
     written.map_err(|error| {
@@ -92,9 +92,9 @@ pub(super) fn check_refused() -> Result<()> {
 }
 
 /// Returns the encoded length of a message in the codec other than `codec`, or `None` if the message cannot be encoded.
-pub fn other_bytes<T: Fields + Serialize>(value: &T, codec: Codec) -> Option<usize> {
+pub fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> {
     let bytes = match codec {
-        Codec::Protobuf => postcard::serialize_with_flavor(value, Count(0)).ok(),
+        Codec::Protobuf => postcard::serialize_with_flavor(&WireRef(value), Count(0)).ok(),
         Codec::Postcard => {
             let mut out = BytesMut::new();
             value.put_fields(&mut out);
@@ -108,7 +108,7 @@ pub fn other_bytes<T: Fields + Serialize>(value: &T, codec: Codec) -> Option<usi
 ///
 /// # Errors
 /// Returns `INTERNAL` if the message is malformed, and `RESOURCE_EXHAUSTED` if it exceeds the limits.
-pub fn decode<T: Fields + DeserializeOwned>(codec: Codec, bytes: &Bytes) -> Result<T> {
+pub fn decode<T: Fields + Value>(codec: Codec, bytes: &Bytes) -> Result<T> {
     match codec {
         Codec::Protobuf => Ok(T::take_fields(None, &mut Input::new(bytes))?),
         Codec::Postcard => {

@@ -72,7 +72,8 @@
 //! | `HashMap<K, V>`, `BTreeMap<K, V>` | `map` |
 //! | a `#[message]` type | the message or enum; for a struct around one value, such as `struct Id(u64)`, the value |
 //! | `#[convert(..)]` before any other type | the type to which [the attribute](macro@crate::message) converts it |
-//! | `#[prost]` before a type that prost generated | the message; in postcard, its protobuf encoding |
+//! | `Json<T>` (feature `json`), [`Postcard<T>`](crate::Postcard) around any serde type | `string`, `bytes` |
+//! | `#[prost]` before a type that prost 0.14 generated | the message; in postcard, its protobuf encoding |
 //! | `Box<T>` | `T` |
 //!
 //! An enum without data is declared in the package, and the names of its values begin with the name of the enum, such as `STATE_RUNNING`.
@@ -108,8 +109,7 @@
 //! again. `#[deprecated]` is included in the `.proto` file. The package `blixard-rpc-schema` compares a service with the `.proto` file in
 //! the repository, and reports which peers a change breaks.
 //!
-//! Postcard is used only between peers whose [`fingerprint`]s are equal. Attributes of serde are rejected, because they would affect only
-//! one of the codecs.
+//! Postcard is used only between peers whose [`fingerprint`]s are equal. Derives and attributes of serde affect neither codec.
 
 mod codec;
 mod fingerprint;

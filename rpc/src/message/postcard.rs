@@ -10,7 +10,9 @@ use serde::de::{
     Visitor,
 };
 
-use crate::proto::{Budget, DecodeError, SLICE, SLICED, SORTED, table_bytes, tree_bytes};
+use crate::proto::{
+    Budget, DecodeError, EMBEDDED, SLICE, SLICED, SORTED, lend, table_bytes, tree_bytes,
+};
 
 /// Deserializer for a single message.
 #[derive(Debug)]
@@ -279,6 +281,11 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
             let slice = self.take(len)?;
             SLICE.set(Some(self.source.slice_ref(slice)));
             return visitor.visit_unit();
+        }
+        if name == EMBEDDED {
+            let len = self.len()?;
+            let bytes = self.take(len)?;
+            return lend(&mut self.budget, || visitor.visit_bytes(bytes));
         }
         if name == SORTED {
             return self.map(visitor, true);

@@ -1,13 +1,13 @@
 //! [`Whole`]: requests and responses that may be a field instead of a message.
 
-use std::marker::PhantomData;
+use std::{convert::identity, marker::PhantomData};
 
 use bytes::{Bytes, BytesMut};
 
 use super::codec::{Message, check_refused};
 use crate::{
     codec::Codec,
-    proto::{Field, Input, Schema},
+    proto::{Field, Input, Postcard, Schema},
     status::Result,
 };
 
@@ -18,22 +18,35 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub struct Whole<T, const IS_FIELD: bool>(pub T);
 
-#[diagnostic::do_not_recommend]
-impl<T: Field + Send + 'static> Message for Whole<T, true> {
-    #[inline]
-    fn encode(&self, _: Codec, out: &mut BytesMut) -> Result<()> {
-        encode_single(&self.0, out)
-    }
+/// Implements [`Message`] for a struct around `T`. The message has a single field of the type `$field`.
+macro_rules! single {
+    ($type:ty, $field:ty, |$this:ident| $value:expr, $wrap:expr) => {
+        #[diagnostic::do_not_recommend]
+        impl<T: Send + 'static> Message for $type
+        where
+            $field: Field,
+        {
+            #[inline]
+            fn encode(&$this, _: Codec, out: &mut BytesMut) -> Result<()> {
+                encode_single($value, out)
+            }
 
-    #[inline]
-    fn decode(_: Codec, bytes: Bytes) -> Result<Self> {
-        decode_single(&bytes).map(Self)
-    }
+            #[inline]
+            fn decode(_: Codec, bytes: Bytes) -> Result<Self> {
+                decode_single(&bytes).map($wrap)
+            }
 
-    fn describe(schema: &mut Schema) -> String {
-        describe_single::<T>(schema)
-    }
+            fn describe(schema: &mut Schema) -> String {
+                describe_single::<$field>(schema)
+            }
+        }
+    };
 }
+
+single!(Whole<T, true>, T, |self| &self.0, Self);
+single!(Postcard<T>, Self, |self| self, identity);
+#[cfg(feature = "json")]
+single!(crate::proto::Json<T>, Self, |self| self, identity);
 
 #[diagnostic::do_not_recommend]
 impl<T: Message> Message for Whole<T, false> {

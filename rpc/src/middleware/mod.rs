@@ -11,6 +11,15 @@ mod limit;
 mod measure;
 mod observer;
 mod retry;
+#[cfg_attr(
+    not(any(
+        feature = "opentelemetry",
+        feature = "opentelemetry-0-32",
+        feature = "opentelemetry-0-33"
+    )),
+    allow(unused, reason = "no version is enabled")
+)]
+mod telemetry;
 mod trace;
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use tracing::{Span, field};
 use super::{
     layer::as_inner,
     observer::{Observer, observe},
+    telemetry,
 };
 use crate::{
     call::{Request, Response},
@@ -23,6 +24,20 @@ use crate::{
 /// The [W3C trace context](https://www.w3.org/TR/trace-context/) is read from the metadata of the request. If the request has none, a new
 /// trace begins. The handler receives the trace in its [`Context`](crate::Context), and passes it on to the calls that it makes with
 /// `client.with(cx)`.
+///
+/// # OpenTelemetry
+/// With one of these features and a layer of `tracing-opentelemetry` in the subscriber, the spans of all processes form one trace. The
+/// versions must match; with other versions, each process begins a trace of its own.
+///
+/// | feature | `opentelemetry` | `tracing-opentelemetry` |
+/// |---|---|---|
+/// | `opentelemetry` | 0.31 | 0.32 |
+/// | `opentelemetry-0-32` | 0.32 | 0.33 |
+/// | `opentelemetry-0-33` | 0.33 | 0.34 |
+///
+/// An exported span is named after its method (`demo.v1.Greeter/Greet`), and has the kind client or server. Its attributes are
+/// `rpc.system.name` (`blixard_rpc`), `rpc.method`, `rpc.response.status_code` and, after a failure, `error.type`. Servers add
+/// `network.peer.address` and `network.peer.port` for callers without a key or a certificate. A layer does not know `server.address`.
 #[derive(Clone, Copy, Debug)]
 pub struct Trace {
     side: Side,
@@ -57,14 +72,19 @@ impl Trace {
             trace_id = field::Empty,
             span_id = field::Empty,
             parent_id = field::Empty,
+            otel.name = field::Empty,
+            otel.kind = field::Empty,
         );
         let parent = TraceContext::extract(&request.metadata);
         let sampled = !span.is_disabled();
-        let trace = TraceContext::extract_or_generate(&mut request.metadata, sampled).child();
+        let trace = telemetry::start(&span, side, request).unwrap_or_else(|| {
+            TraceContext::extract_or_generate(&mut request.metadata, sampled).child()
+        });
         trace.inject(&mut request.metadata);
         // The trace is omitted if the metadata would exceed its limit, so that tracing never causes a call to be rejected.
         if parent.is_none() && !metadata_fits(&request.metadata) {
             request.metadata.remove(names::TRACEPARENT);
+            request.metadata.remove(names::TRACESTATE);
         }
         if sampled {
             span.record(
@@ -112,13 +132,18 @@ impl<D: Dispatch> Dispatch for Traced<D> {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         let span = self.trace.open(&mut request);
         let deadline = request.deadline;
-        observe(InSpan(span), deadline, pin!(self.inner.dispatch(request))).await
+        observe(
+            InSpan(span, self.trace.side),
+            deadline,
+            pin!(self.inner.dispatch(request)),
+        )
+        .await
     }
 
     as_inner!();
 }
 
-struct InSpan(Span);
+struct InSpan(Span, Side);
 
 impl Observer for InSpan {
     fn step<T>(&self, step: impl FnOnce() -> T) -> T {
@@ -127,5 +152,6 @@ impl Observer for InSpan {
 
     fn end(&mut self, code: Code) {
         self.0.record("code", code.name());
+        telemetry::end(&self.0, self.1, code);
     }
 }

@@ -13,7 +13,7 @@ use super::{
     target::{HasWaiter, Target},
 };
 use crate::{
-    call::{Codec, Request, Response},
+    call::{Codec, Method, Request, Response},
     dispatch::{Connect, Dispatch},
     method::ServiceDescriptor,
     status::{Result, Status},
@@ -23,7 +23,8 @@ use crate::{
 ///
 /// # Connections
 /// The pool opens the first connection to a peer when the first call is made. Calls wait, within their deadline, for an attempt that is
-/// under way. After a failed attempt, calls fail immediately with `UNAVAILABLE`, the reason, and the time of the next attempt.
+/// under way. After a failed attempt, calls fail immediately with `UNAVAILABLE` and the reason, until [`PoolConfig::backoff`] permits the
+/// next attempt.
 ///
 /// A peer has one connection. A peer that is a name with several addresses has one connection to each address, up to
 /// [`MAX_ADDRESSES`](super::MAX_ADDRESSES). Each call uses the less busy of two connections that are chosen at random. The name is looked
@@ -211,6 +212,16 @@ impl<C: Connect> PooledChannel<C> {
         &self.target.peer
     }
 
+    /// Opens a connection now, unless one is open. Otherwise the first call does this.
+    ///
+    /// # Errors
+    /// Returns the reason why the peer cannot be reached.
+    pub async fn ready(&self) -> Result<()> {
+        // Only errors about a deadline name the method.
+        let method = Method::Path("".into());
+        self.target.connection(&method, None, None).await.map(drop)
+    }
+
     /// Returns whether the peer currently has an open connection.
     #[must_use]
     pub fn is_connected(&self) -> bool {
@@ -378,7 +389,7 @@ mod tests {
             let status = ask(&channel).await.unwrap_err();
             assert_eq!(status.code(), Code::Unavailable);
             assert!(!status.was_accepted());
-            for part in ["\"refuse ok\"", "refused", "the next attempt is made in"] {
+            for part in ["\"refuse ok\"", "refused"] {
                 assert!(status.message().contains(part), "{status}");
             }
             assert_eq!(net.dials(), dials);
@@ -393,7 +404,7 @@ mod tests {
         let (pool, _) = pool(PoolConfig::default());
         for (peer, code, says) in [
             ("deny", Code::PermissionDenied, "not you"),
-            ("hang", Code::Unavailable, "no answer within 5s"),
+            ("hang", Code::Unavailable, "did not answer within 5 seconds"),
             ("panic", Code::Unavailable, "broke off"),
         ] {
             let status = ask(&pool.channel(peer)).await.unwrap_err();

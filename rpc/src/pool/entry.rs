@@ -22,6 +22,7 @@ use super::{
 use crate::{
     code::Code,
     dispatch::Connect,
+    explain::no_answer,
     random::random_u64,
     status::{Result, Status},
 };
@@ -103,7 +104,7 @@ impl<C: Connect> Entry<C> {
             Next::Call(connection) => Answer::Call(self.lease(state.slot.attempt(), connection)),
             Next::Dial(attempt) => Answer::Dial(attempt),
             Next::Wait => Answer::Wait,
-            Next::Refuse { reason, until } => Answer::Refuse(self.unreachable(&reason, until)),
+            Next::Refuse { reason } => Answer::Refuse(self.unreachable(&reason)),
         }
     }
 
@@ -203,8 +204,7 @@ impl<C: Connect> Entry<C> {
         is_current
     }
 
-    fn unreachable(&self, reason: &Status, until: Instant) -> Status {
-        let wait = until.saturating_duration_since(Instant::now());
+    fn unreachable(&self, reason: &Status) -> Status {
         // Codes that a further attempt would not change are kept.
         let code = match reason.code() {
             code @ (Code::PermissionDenied
@@ -216,14 +216,11 @@ impl<C: Connect> Entry<C> {
         };
         let (peer, mut why) = (format!("{:?}", self.peer), reason.message().to_owned());
         if !why.contains(&peer) {
-            why = format!("no connection to {peer}: {why}");
+            why = format!("cannot reach {peer}: {why}");
         }
-        Status::new(
-            code,
-            format!("{why}; the next attempt is made in {wait:.1?}, and calls fail until then"),
-        )
-        .with_source(reason.clone())
-        .with_not_accepted()
+        Status::new(code, why)
+            .with_source(reason.clone())
+            .with_not_accepted()
     }
 }
 
@@ -250,12 +247,7 @@ async fn dial_and_watch<C: Connect>(
     };
     let result = timeout(config.connect_timeout, connect.connect(&peer))
         .await
-        .unwrap_or_else(|_| {
-            Err(Status::deadline_exceeded(format!(
-                "no answer within {:?}",
-                config.connect_timeout
-            )))
-        });
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded(no_answer(config.connect_timeout))));
     drop(connect);
     if let Err(reason) = &result {
         tracing::debug!(?peer, attempt, %reason, "the attempt to connect failed");

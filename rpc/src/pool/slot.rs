@@ -74,8 +74,6 @@ pub(super) enum Next<K> {
     Refuse {
         /// Reason why there is no connection.
         reason: Status,
-        /// Time of the next attempt.
-        until: Instant,
     },
 }
 
@@ -107,7 +105,6 @@ impl<K: Clone> Slot<K> {
             State::Dialling { .. } => Next::Wait,
             State::BackingOff { until, reason } if has_waited || now < *until => Next::Refuse {
                 reason: reason.clone(),
-                until: *until,
             },
             State::Idle | State::BackingOff { .. } => {
                 self.attempts += 1;
@@ -316,7 +313,12 @@ mod tests {
                     Next::Call(connection) => format!("call {connection}"),
                     Next::Dial(attempt) => format!("dial {attempt}"),
                     Next::Wait => "wait".to_owned(),
-                    Next::Refuse { until, .. } => format!("refuse until {}", since_start(until)),
+                    Next::Refuse { .. } => match slot.state {
+                        State::BackingOff { until, .. } => {
+                            format!("refuse until {}", since_start(until))
+                        }
+                        _ => "refuse".to_owned(),
+                    },
                 },
                 "open" => {
                     let current = slot.dialled(number, Ok(number), &CONFIG, now, u64::MAX);

@@ -120,7 +120,7 @@ impl<C: Connect> Target<C> {
     /// Returns a lease of a connection. Opens a connection if necessary.
     ///
     /// # Errors
-    /// Returns the reason why there is no connection and the time of the next attempt, or `DEADLINE_EXCEEDED` if the deadline passes first.
+    /// Returns the reason why there is no connection, or `DEADLINE_EXCEEDED` if the deadline passes first.
     pub(super) async fn connection(
         self: &Arc<Self>,
         method: &Method,
@@ -277,7 +277,7 @@ impl<C: Connect> Target<C> {
             LookUp::Failed { reason, until } if now < *until => {
                 // The addresses of the last successful lookup may still be valid.
                 return if entries.is_empty() {
-                    Err(self.lookup_failed(reason, *until))
+                    Err(self.lookup_failed(reason))
                 } else {
                     Ok((entries, false))
                 };
@@ -337,7 +337,10 @@ impl<C: Connect> Target<C> {
         tokio::spawn(async move {
             let found = match connect.resolve(&peer) {
                 Some(found) => timeout(limit, found).await.unwrap_or_else(|_| {
-                    Err(Status::unavailable(format!("no answer within {limit:?}")))
+                    Err(Status::unavailable(format!(
+                        "the name service did not answer within {} seconds",
+                        limit.as_secs_f32()
+                    )))
                 }),
                 None => Ok(vec![peer]),
             };
@@ -409,10 +412,9 @@ impl<C: Connect> Target<C> {
         before
     }
 
-    fn lookup_failed(&self, reason: &Status, until: Instant) -> Status {
-        let wait = until.saturating_duration_since(Instant::now());
+    fn lookup_failed(&self, reason: &Status) -> Status {
         Status::unavailable(format!(
-            "{:?} cannot be looked up: {}; the next attempt is made in {wait:.1?}",
+            "{:?} cannot be looked up: {}",
             self.peer,
             reason.message()
         ))

@@ -23,7 +23,7 @@ use super::{
     message = "`{Self}` cannot be a single value in a message",
     label = "not a type that a message can hold here",
     note = "values are bool, numbers, String, Vec<u8>, [u8; N], Bytes, Duration, SystemTime, Uuid, IP addresses, PathBuf, (), and Box of a value",
-    note = "a struct or enum of your own needs `#[message]`; a field of a type that prost generated needs `#[prost]`, and one of any other type `#[convert(..)]`",
+    note = "a struct or enum of your own needs `#[message]`; a field of a type that prost 0.14 generated needs `#[prost]`, and one of any other type `#[convert(..)]`, `Json<T>` or `Postcard<T>`",
     note = "Option, Vec and maps cannot be nested: put the inner one into a message"
 )]
 pub trait Value: Sized + Send + 'static {
@@ -84,7 +84,7 @@ pub trait Value: Sized + Send + 'static {
     message = "`{Self}` cannot be a field of a message",
     label = "not a type that a field can have",
     note = "fields are bool, numbers, String, Vec<u8>, [u8; N], Bytes, Duration, SystemTime, Uuid, IP addresses, PathBuf, types with `#[message]`, Box of such a type, and Option, Vec, HashMap and BTreeMap of all of these",
-    note = "a struct or enum of your own needs `#[message]`; a field of a type that prost generated needs `#[prost]`, and one of any other type `#[convert(..)]`",
+    note = "a struct or enum of your own needs `#[message]`; a field of a type that prost 0.14 generated needs `#[prost]`, and one of any other type `#[convert(..)]`, `Json<T>` or `Postcard<T>`",
     note = "Option, Vec and maps cannot be nested: put the inner one into a message"
 )]
 pub trait Field: Sized {
@@ -359,24 +359,6 @@ pub fn describe<T: Value>(schema: &mut Schema) -> String {
     schema.name_of(described).to_owned()
 }
 
-/// Serializes a field. Called through `#[serde(with)]`.
-///
-/// # Errors
-/// Returns the errors of the serializer.
-#[inline]
-pub fn serialize<T: Field, S: Serializer>(field: &T, serializer: S) -> Result<S::Ok, S::Error> {
-    field.serialize(serializer)
-}
-
-/// Deserializes a field. Called through `#[serde(with)]`.
-///
-/// # Errors
-/// Returns the errors of the deserializer.
-#[inline]
-pub fn deserialize<'de, T: Field, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
-    T::deserialize(deserializer)
-}
-
 /// A value inside of a message in serde. It is serialized with [`Value`], independently of the type's own implementations of serde's
 /// traits.
 #[derive(Debug)]
@@ -400,7 +382,7 @@ impl<'de, T: Value> Part<'de> for Wire<T> {
 }
 
 /// Reference to a value inside of a message, for serialization.
-pub(super) struct WireRef<'a, T>(pub(super) &'a T);
+pub(crate) struct WireRef<'a, T>(pub(crate) &'a T);
 
 impl<T: Value> Serialize for WireRef<'_, T> {
     #[inline]

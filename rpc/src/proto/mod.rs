@@ -9,6 +9,7 @@ mod collection;
 #[doc(hidden)]
 pub mod convert;
 mod decode;
+mod embedded;
 mod encode;
 mod error;
 #[doc(hidden)]
@@ -20,6 +21,8 @@ mod overhead;
 pub mod prost_field;
 mod scalar;
 mod schema;
+#[doc(hidden)]
+pub mod serial;
 mod time;
 
 #[doc(hidden)]
@@ -31,6 +34,10 @@ pub use budget::{
 pub(crate) use budget::{table_bytes, tree_bytes};
 pub(crate) use collection::SORTED;
 pub use decode::Input;
+#[cfg(feature = "json")]
+pub use embedded::Json;
+pub use embedded::Postcard;
+pub(crate) use embedded::{EMBEDDED, lend};
 pub use encode::delimited;
 pub(crate) use encode::refused;
 pub use error::DecodeError;

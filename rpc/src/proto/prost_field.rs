@@ -19,8 +19,9 @@ use super::{
 
 /// A type that a field with `#[prost]` can have. The compiler infers `Shape`, which prevents the implementations from overlapping.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no message that prost generated",
+    message = "`{Self}` is not a message that prost 0.14 generated",
     label = "`#[prost]` is for types that prost generated",
+    note = "other versions of prost are not supported: write `prost = \"0.14\"` in Cargo.toml",
     note = "a field with `#[prost]` is such a type, or an Option, Box, Vec, HashMap or BTreeMap of it; other fields do not need the attribute"
 )]
 pub trait ProstField<Shape>: Sized {
@@ -56,7 +57,7 @@ pub trait ProstField<Shape>: Sized {
 /// A type that a variant with `#[prost]` can hold: a message, or a boxed message.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the value of a variant with `#[prost]`",
-    label = "neither a message that prost generated nor a Box of one"
+    label = "neither a message that prost 0.14 generated nor a Box of one"
 )]
 pub trait ProstValue<Shape>: ProstField<Shape> {
     #[doc(hidden)]
@@ -104,29 +105,6 @@ pub struct Many;
 /// Shape of a map.
 #[derive(Debug)]
 pub struct Mapped<K>(PhantomData<K>);
-
-/// Serializes a field. Called through `#[serde(with)]`.
-///
-/// # Errors
-/// Returns the errors of the serializer.
-#[inline]
-pub fn serialize<T: ProstField<K>, K, S: Serializer>(
-    value: &T,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    value.serialize(serializer)
-}
-
-/// Deserializes a field. Called through `#[serde(with)]`.
-///
-/// # Errors
-/// Returns the errors of the deserializer, and fails if the bytes are not a valid message.
-#[inline]
-pub fn deserialize<'de, T: ProstField<K>, K, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<T, D::Error> {
-    T::deserialize(deserializer)
-}
 
 impl<M: Message + Default + 'static> ProstField<One> for M {
     fn put(&self, tag: u32, out: &mut BytesMut) {

@@ -4,6 +4,12 @@
 //! The reflection services are ordinary services of the router: its layers receive their calls, and every transport serves them.
 
 mod answers;
+#[allow(
+    unused,
+    unreachable_pub,
+    unnameable_types,
+    reason = "lints see generated code only in this crate"
+)]
 mod api;
 mod files;
 mod messages;

@@ -133,6 +133,13 @@ impl Router {
     }
 }
 
+/// Creates a router with one service.
+impl<S: Service<T>, T: Send + Sync + 'static> From<Server<S, T>> for Router {
+    fn from(server: Server<S, T>) -> Self {
+        Self::new().add(server)
+    }
+}
+
 impl Dispatch for Router {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         self.dispatch_boxed(request)

@@ -6,7 +6,7 @@
 //! fetched images in a cache of limited size.
 //!
 //! ```no_run
-//! # #[cfg(feature = "image-host")]
+//! # #[cfg(all(feature = "image-host", unix))]
 //! # async fn run(endpoint: iroh::Endpoint) -> blixard_rpc::Result<()> {
 //! use blixard_rpc::{Router, transport::iroh::{ALPN, IrohServer}};
 //! use blixard_services::image::{self, ImageConfig, ImageHost};
@@ -26,53 +26,53 @@
 //! Acknowledged changes are on disk. `docs/IMAGES.md` describes the operation and the performance.
 
 mod api;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod config;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod gate;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod get;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod holders;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod host;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod locate;
 mod messages;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod permissions;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod service;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod share;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod storage;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod transfer;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 mod validate;
 
 pub use api::{Images, ImagesClient, ImagesServer, ImagesService};
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use config::ImageConfig;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use gate::MAX_REQUESTS;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use holders::{HOLDERS_KEPT_FOR, MAX_HOLDERS};
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use host::ImageHost;
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use iroh_blobs::ALPN;
 pub use messages::{
     DescribeResponse, Done, GetEvent, GetResponse, Image, ImageFormat, ImageState, ListResponse,
     LocateResponse, Progress, Provider, RemoveResponse, ShareEvent, ShareResponse, Source,
     SourceState,
 };
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use storage::{MAX_IMAGES, STAYS_FOR};
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use transfer::{MAX_SOURCES, PATIENCE};
-#[cfg(feature = "image-host")]
+#[cfg(all(feature = "image-host", unix))]
 pub use validate::{
     MAX_ADDRESSES, MAX_IMAGE_BYTES, MAX_NAME_BYTES, MAX_PROVIDERS, MAX_READERS, MAX_RELAY_BYTES,
 };

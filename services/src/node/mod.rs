@@ -39,7 +39,7 @@ mod health_state;
 mod messages;
 mod probe;
 mod service;
-#[cfg(feature = "node-host")]
+#[cfg(all(feature = "node-host", unix))]
 mod storage;
 
 pub use api::{NodeHealth, NodeHealthClient, NodeHealthServer, NodeHealthService};
@@ -48,5 +48,5 @@ pub use condition::{Condition, Weight};
 pub use messages::{CheckResponse, ComponentHealth, PingResponse, ServingState};
 pub use probe::{PROBE_PATIENCE, Probe, Watched};
 pub use service::NodeReports;
-#[cfg(feature = "node-host")]
+#[cfg(all(feature = "node-host", unix))]
 pub use storage::Storage;

@@ -4,7 +4,7 @@
 //! `vm-host` adds what a node needs to run machines: `VmHost` stores and supervises the machines, and `Qemu` runs them.
 //!
 //! ```no_run
-//! # #[cfg(feature = "vm-host")]
+//! # #[cfg(all(feature = "vm-host", target_os = "linux"))]
 //! # async fn run() -> blixard_rpc::Result<()> {
 //! use blixard_rpc::{Channel, Memory, Router};
 //! use blixard_services::vm::{Change, KernelBoot, Qemu, QemuConfig, VmHost, VmSpec, Vms, VmsClient};
@@ -27,18 +27,18 @@
 //! restart of the daemon.
 
 mod api;
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub mod backend;
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 mod host;
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 mod keeper;
 pub mod machine;
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 mod migration;
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub mod qemu;
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 mod records;
 
 pub use api::{
@@ -54,21 +54,21 @@ pub use api::{
     TransferPart, TransferRecord, Vm, VmEvent, VmHealth, VmMoved, VmProcess, VmSpec, VmState,
     VmUsage, Vms, VmsClient, VmsServer, VmsService, WatchResponse,
 };
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use api::{
     MAX_COMMAND_LINE_BYTES, MAX_DISKS, MAX_HEALTH_CHECKS, MAX_NAME_BYTES, MAX_PORTS,
     MAX_PROBE_BYTES,
 };
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use backend::{
     console::{CONSOLE_KEPT_BYTES, Console, Heard},
     disk::OwnDisk,
 };
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use host::{HostConfig, VmBackup, VmHost};
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use qemu::{Accelerator, Qemu, QemuConfig};
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use records::{
     MAX_ARRIVED, MAX_CHANGES_KEPT, MAX_MACHINES, MAX_REQUEST_ID_BYTES, MAX_REQUESTS_KEPT,
     MAX_REQUESTS_KEPT_BYTES, REQUESTS_KEPT_FOR,

@@ -1,6 +1,6 @@
 //! Finds the attributes of messages, fields and variants, and reports misplaced attributes.
 
-use syn::{Attribute, Data, Expr, ExprLit, Fields, Lit, LitStr, Meta};
+use syn::{Attribute, Data, Expr, ExprLit, Fields, Lit, Meta};
 
 use crate::message::errors::Errors;
 
@@ -99,36 +99,6 @@ pub(super) fn refuse_unknown(attrs: &[Attribute], errors: &mut Errors) {
     }
 }
 
-/// Reports attributes of serde. If serde renamed, skipped or re-encoded a field, postcard would differ from protobuf and from the
-/// fingerprint of the schema.
-pub(crate) fn refuse_serde(attrs: &[Attribute], errors: &mut Errors) {
-    for attribute in attrs {
-        if attribute.path().is_ident("serde") && !is_generated_serde(attribute) {
-            errors.add_at(attribute,
-                "the encoding of a message depends only on its Rust types: remove the serde attribute, or use a separate type for other formats",
-            );
-        }
-    }
-}
-
-/// Returns whether `#[message]` added this attribute.
-pub(crate) fn is_generated_serde(attribute: &Attribute) -> bool {
-    let mut ours = attribute.path().is_ident("serde");
-    if !ours {
-        return false;
-    }
-    let parsed = attribute.parse_nested_meta(|meta| {
-        let value: LitStr = meta.value()?.parse()?;
-        let ident = meta.path.get_ident().map(ToString::to_string);
-        ours &= matches!(
-            ident.as_deref(),
-            Some("with" | "serialize_with" | "deserialize_with")
-        ) && value.value().contains("::codegen::");
-        Ok(())
-    });
-    ours && parsed.is_ok()
-}
-
 /// Returns whether a field or variant has a `#[cfg]` or `#[cfg_attr]`, which the attribute macro cannot evaluate.
 pub(crate) fn has_cfg(data: &Data) -> bool {
     let conditional =
@@ -143,6 +113,3 @@ pub(crate) fn has_cfg(data: &Data) -> bool {
         Data::Union(_) => false,
     }
 }
-
-/// Prefix of the paths that `#[message]` passes to serde.
-pub(crate) const CODEGEN_PATH: &str = "::blixard_rpc::codegen::";

@@ -37,11 +37,11 @@ impl Conversion {
         }
     }
 
-    /// Returns the type that implements the conversion. `codegen` is the path of the runtime's module.
-    pub(crate) fn by(&self, codegen: &TokenStream) -> TokenStream {
+    /// Returns the type that implements the conversion.
+    pub(crate) fn by(&self) -> TokenStream {
         match self {
-            Self::Text => quote!(#codegen::convert::Text),
-            Self::As(sent) => quote!(#codegen::convert::As<#sent>),
+            Self::Text => quote!(__rpc::convert::Text),
+            Self::As(sent) => quote!(__rpc::convert::As<#sent>),
             // The message implements the conversion, because the functions have no type.
             Self::Functions { .. } => quote!(Self),
         }

@@ -6,9 +6,7 @@ use syn::{
 };
 
 use super::{
-    attributes::{
-        docs, find, flag, is_deprecated, refuse_proto_name, refuse_serde, refuse_tag_and_unknown,
-    },
+    attributes::{docs, find, flag, is_deprecated, refuse_proto_name, refuse_tag_and_unknown},
     convert,
     fields::{fields_of, type_of},
     names::{Names, refuse_name},
@@ -29,7 +27,6 @@ pub(super) fn enum_of(
 ) -> Option<Kind> {
     let mut unknown: Option<(&SynVariant, usize)> = None;
     for (place, variant) in variants.iter().enumerate() {
-        refuse_serde(&variant.attrs, errors);
         if let Some(attribute) = flag(&variant.attrs, "unknown", errors)
             && unknown.replace((variant, place)).is_some()
         {
@@ -198,7 +195,6 @@ fn oneof_of(
             },
             Fields::Unnamed(fields) if fields.unnamed.len() == 1 => {
                 let field = &fields.unnamed[0];
-                refuse_serde(&field.attrs, errors);
                 refuse_tag_and_unknown(&field.attrs, "the value of a variant", errors);
                 convert::refuse(&field.attrs, errors);
                 let prost = type_of(field, errors);

@@ -4,7 +4,7 @@ use quote::quote;
 use syn::Type;
 
 use super::{
-    attributes::{docs, flag, is_deprecated, refuse_proto_name, refuse_serde, refuse_unknown},
+    attributes::{docs, flag, is_deprecated, refuse_proto_name, refuse_unknown},
     convert::Conversion,
     names::{Names, refuse_name},
     reserved,
@@ -26,13 +26,12 @@ pub(super) fn fields_of<'a>(
             let ident = field.ident.clone()?;
             refuse_name(&ident, errors);
             errors.add_any(ident.span(), names.field(&ident, &name(&ident)));
-            refuse_serde(&field.attrs, errors);
             refuse_unknown(&field.attrs, errors);
             reserved::refuse(&field.attrs, errors);
             refuse_proto_name(&field.attrs, errors);
             let by = match Conversion::of(field, errors) {
                 Some(conversion) => {
-                    let by = conversion.by(&quote!(__rpc));
+                    let by = conversion.by();
                     quote!(convert::ConvertedField<#by, _>)
                 }
                 None if type_of(field, errors) => quote!(prost_field::ProstField<_>),

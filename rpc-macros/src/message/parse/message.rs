@@ -3,7 +3,7 @@
 use syn::{Data, DeriveInput, Error, Fields, Ident, LitStr, Result};
 
 use super::{
-    attributes::{docs, find, is_deprecated, is_helper, refuse_serde, refuse_tag_and_unknown},
+    attributes::{docs, find, is_deprecated, is_helper, refuse_tag_and_unknown},
     enums::enum_of,
     fields::{fields_of, refuse_borrowed},
     names::refuse_name,
@@ -82,13 +82,13 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
         within,
         reserved,
         deprecated: is_deprecated(&input.attrs),
+        is_unit: matches!(&input.data, Data::Struct(data) if data.fields == Fields::Unit),
         kind,
     })
 }
 
 /// Parses the field of a struct around one value.
 fn newtype(field: &syn::Field, errors: &mut Errors) -> Kind {
-    refuse_serde(&field.attrs, errors);
     for attribute in field.attrs.iter().filter(|it| is_helper(it)) {
         errors.add_at(
             attribute,

@@ -10,6 +10,6 @@ mod reserved;
 mod tags;
 mod types;
 
-pub(super) use attributes::{CODEGEN_PATH, has_cfg, is_generated_serde, is_helper, refuse_serde};
+pub(super) use attributes::{has_cfg, is_helper};
 pub(super) use convert::Conversion;
 pub(super) use message::message;

@@ -26,6 +26,16 @@ pub(super) fn client(service: &Service) -> TokenStream {
     }
 }
 
+/// Imports the trait with `connect` into the module of the service, unless the service has a method with this name.
+pub(super) fn connect(service: &Service) -> Option<TokenStream> {
+    let mut names = service.methods.iter().map(|it| &it.signature.ident);
+    names.all(|name| name != "connect").then(|| {
+        quote!(
+            use ::blixard_rpc::ConnectClient as _;
+        )
+    })
+}
+
 fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
     let cfgs = &method.cfgs;
     let shape = common::shape(method);
@@ -61,6 +71,7 @@ fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
     let here = common::error_span(method);
     let call = match &method.context {
         Some(cx) => {
+            let cx = common::context(method, "as_context", quote!(#cx));
             let carrier = common::carrier(method, &quote_spanned!(here=> self.0.with(#cx)));
             quote_spanned!(here=> async move { #carrier.#shape(#arguments).await })
         }

@@ -2,12 +2,49 @@
 
 use proc_macro2::{Group, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
-use syn::{GenericArgument, PathArguments, ReturnType, Signature, Type, spanned::Spanned};
+use syn::{
+    FnArg, GenericArgument, Pat, PathArguments, ReturnType, Signature, Type, spanned::Spanned,
+};
 
 use crate::{
     service::model::{Form, Method, Service},
     span::at,
+    types::{named, peel},
 };
+
+/// Allows the lints that generated code would repeat for the items of the user. All other lints may be forbidden, and cannot be allowed.
+pub(super) fn allow(service: &Service) -> TokenStream {
+    let mut inputs = service.methods.iter().flat_map(|it| &it.signature.inputs);
+    let has_other_case = inputs.any(|input| match input {
+        FnArg::Typed(argument) => matches!(&*argument.pat, Pat::Ident(pat) if {
+            let name = pat.ident.to_string();
+            name.contains(char::is_uppercase) || name.trim_matches('_').contains("__")
+        }),
+        FnArg::Receiver(_) => false,
+    });
+    let case = has_other_case.then(|| quote!(#[allow(non_snake_case)]));
+    let deprecated = service
+        .has_deprecated()
+        .then(|| quote!(#[allow(deprecated)]));
+    let of_methods = service.methods.iter().flat_map(|it| &it.attrs);
+    let own = service.attrs.iter().chain(of_methods);
+    let own = own
+        .filter(|it| it.path().is_ident("allow"))
+        .map(|it| &it.meta);
+    quote!(#(#[#own])* #case #deprecated)
+}
+
+/// Passes the context of a method through `conversion` if its type has another name, so that the compiler checks the type.
+pub(super) fn context(method: &Method, conversion: &str, value: TokenStream) -> TokenStream {
+    if let Some(FnArg::Typed(argument)) = method.signature.inputs.iter().nth(1)
+        && let Type::Reference(reference) = peel(&argument.ty)
+        && named(&reference.elem, "Context").is_none()
+    {
+        let (ty, conversion) = (&reference.elem, format_ident!("{conversion}"));
+        return quote!(<#ty as __rpc::IsContext>::#conversion(#value));
+    }
+    value
+}
 
 /// Generates the index of a method among the compiled methods. The index is a sum if an earlier method has a `#[cfg]`.
 pub(super) fn index(service: &Service, position: usize) -> TokenStream {

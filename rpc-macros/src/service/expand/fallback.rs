@@ -4,7 +4,7 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{
-    FnArg, Pat, ReturnType,
+    FnArg, Ident, Pat, ReturnType,
     visit::Visit,
     visit_mut::{self, VisitMut},
 };
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Generates the trait with stubs.
-pub(crate) fn fallback(input: &RawTrait) -> TokenStream {
+pub(crate) fn fallback(input: &RawTrait, prefix: &Ident) -> TokenStream {
     let RawTrait {
         vis,
         modifiers,
@@ -45,8 +45,8 @@ pub(crate) fn fallback(input: &RawTrait) -> TokenStream {
         RawItem::Other(tokens) | RawItem::Broken(tokens) => tokens.clone(),
     });
     let supertraits = supertraits.iter();
-    let names = service::names(vis, ident, &ident.to_string(), &[]);
-    let implementations = implementations(input);
+    let names = service::names(vis, ident, prefix, &ident.to_string(), &[]);
+    let implementations = implementations(input, prefix);
     quote! {
         #(#attrs)*
         #vis #modifiers trait #ident #generics:
@@ -55,6 +55,7 @@ pub(crate) fn fallback(input: &RawTrait) -> TokenStream {
             #(#items)*
         }
         #names
+        use ::blixard_rpc::ConnectClient as _;
         #[allow(deprecated, unused, clippy::all)]
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
@@ -64,29 +65,22 @@ pub(crate) fn fallback(input: &RawTrait) -> TokenStream {
 }
 
 /// Generates stubs of the implementations of the marker type and the client, as far as the mistakes allow.
-fn implementations(input: &RawTrait) -> TokenStream {
+fn implementations(input: &RawTrait, prefix: &Ident) -> TokenStream {
     let RawTrait { vis, ident, .. } = input;
-    let client = model::client(ident);
-    let marker = model::marker(ident);
+    let client = model::client(prefix);
+    let marker = model::marker(prefix);
     let own = quote! {
         impl #marker {
             #vis fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 ::core::unreachable!()
             }
         }
-        impl<__C: __rpc::Dispatch + __rpc::Clone> #client<__C> {
-            #vis fn new(channel: __C) -> Self {
-                Self(__rpc::Client::new(channel))
-            }
-            #vis fn with(&self, options: impl __rpc::Into<__rpc::CallOptions>) -> Self {
-                Self(self.0.with(options))
-            }
-        }
+        ::blixard_rpc::__client!(#vis #client);
     };
     if !input.generics.params.is_empty() {
         return own;
     }
-    let stub = stub(input);
+    let stub = stub(input, &client);
     quote! {
         #own
         impl<__T: #ident> __rpc::Service<__T> for #marker {
@@ -106,9 +100,8 @@ fn implementations(input: &RawTrait) -> TokenStream {
 }
 
 /// Generates the client's implementation of the trait. Returns `None` if the trait has items for which no valid stub exists.
-fn stub(input: &RawTrait) -> Option<TokenStream> {
+fn stub(input: &RawTrait, client: &Ident) -> Option<TokenStream> {
     let ident = &input.ident;
-    let client = model::client(ident);
     let mut methods = Vec::new();
     for item in &input.items {
         let method = match item {
@@ -162,7 +155,7 @@ fn declarable(method: &RawMethod) -> syn::Signature {
     for input in &mut signature.inputs {
         if let FnArg::Typed(argument) = input {
             argument.attrs.retain(|attr| {
-                !["tag", "prost", "rpc", "doc"]
+                !["tag", "convert", "prost", "rpc", "doc"]
                     .iter()
                     .any(|name| attr.path().is_ident(name))
             });

@@ -25,6 +25,7 @@ pub(crate) fn service(service: &Service) -> TokenStream {
     let names = service::names(
         &service.vis,
         &service.ident,
+        &service.prefix,
         &service.full_name,
         &service.attrs,
     );
@@ -32,13 +33,14 @@ pub(crate) fn service(service: &Service) -> TokenStream {
     let server = server::server(service);
     let client = client::client(service);
     let shared = client::shared(service);
-    // Generated code uses deprecated items of the user, and may contain unused items.
-    let deprecated = service.has_deprecated().then(|| quote!(, deprecated));
+    let connect = client::connect(service);
+    let allow = common::allow(service);
     quote! {
         #item
         #(#requests)*
         #names
-        #[allow(dead_code, non_snake_case #deprecated)]
+        #connect
+        #allow
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
             #descriptor

@@ -1,7 +1,7 @@
 //! Generates the server, with one match arm for each method. The arm calls a runtime function that decodes the request, calls the
 //! implementation and encodes the response.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
 
 use super::common;
@@ -13,6 +13,9 @@ pub(super) fn server(service: &Service) -> TokenStream {
         ident, full_name, ..
     } = service;
     let marker = service.marker();
+    // With the span of the user, the compiler would suggest a further type parameter for an unknown type, and report the type twice.
+    let mut ident = ident.clone();
+    ident.set_span(Span::call_site());
     let arms = service
         .methods
         .iter()
@@ -76,7 +79,10 @@ fn arm(service: &Service, method: &Method, position: usize) -> TokenStream {
         Request::Stream { .. } => (quote!(request), quote!(request)),
     };
     let (context, cx) = match &method.context {
-        Some(_) => (Some(quote!(let cx = &call.context();)), Some(quote!(cx,))),
+        Some(_) => {
+            let cx = common::context(method, "from_context", quote!(cx));
+            (Some(quote!(let cx = &call.context();)), Some(quote!(#cx,)))
+        }
         None => (None, None),
     };
     let answer = quote!(target.#function(#cx #arguments));

@@ -1,7 +1,7 @@
 //! Generates the trait, the requests that consist of arguments, and the types of the client, the server and the marker.
 
 use proc_macro2::TokenStream;
-use quote::{format_ident, quote};
+use quote::quote;
 use syn::{Attribute, Ident, Visibility, ext::IdentExt};
 
 use super::common;
@@ -22,9 +22,10 @@ pub(super) fn item(service: &Service) -> TokenStream {
         let function = common::function(signature, body.as_ref());
         quote!(#(#attrs)* #function)
     });
+    // Without `<>`, the compiler would suggest a type parameter for an unknown type, and would then report the type twice.
     quote! {
         #(#attrs)*
-        #vis trait #ident: ::core::marker::Send + ::core::marker::Sync + 'static {
+        #vis trait #ident<>: ::core::marker::Send + ::core::marker::Sync + 'static {
             #(#methods)*
         }
     }
@@ -37,7 +38,7 @@ pub(super) fn requests(service: &Service) -> impl Iterator<Item = TokenStream> {
             return None;
         };
         let Service { vis, ident, .. } = service;
-        let cfgs = &method.cfgs;
+        let (cfgs, allow) = (&method.cfgs, common::allow(service));
         let name = service.request(method);
         // The link to the method is for rustdoc. The text in the `.proto` file does not contain it.
         let docs = format!(
@@ -52,12 +53,12 @@ pub(super) fn requests(service: &Service) -> impl Iterator<Item = TokenStream> {
         let fields = fields.iter().map(
             |Field {
                  name, ty, attrs, ..
-             }| quote!(#(#attrs)* #vis #name: #ty),
+             }| quote!(#(#attrs)* #[doc = ""] #vis #name: #ty),
         );
         Some(quote! {
             #(#cfgs)*
             #[doc = #docs]
-            #[allow(missing_docs, missing_debug_implementations, non_snake_case, private_interfaces)]
+            #allow
             #[::blixard_rpc::message]
             #proto_name
             #vis struct #name { #(#fields,)* }
@@ -69,12 +70,13 @@ pub(super) fn requests(service: &Service) -> impl Iterator<Item = TokenStream> {
 pub(super) fn names(
     vis: &Visibility,
     service: &Ident,
+    prefix: &Ident,
     full_name: &str,
     attrs: &[Attribute],
 ) -> TokenStream {
-    let client = model::client(service);
-    let server = model::server(service);
-    let marker = model::marker(service);
+    let client = model::client(prefix);
+    let server = model::server(prefix);
+    let marker = model::marker(prefix);
     let deprecated = attrs
         .iter()
         .filter(|attr| attr.path().is_ident("deprecated"))
@@ -86,21 +88,17 @@ pub(super) fn names(
     let server_docs = format!(
         "Server of [`{plain}`]. Add it to a router to serve an implementation of the trait."
     );
-    let marker_docs = format!("Represents the service `{full_name}`, which [`{plain}`] declares.");
-    let channel = format_ident!("C");
+    let marker_docs = format!("Represents the service `{full_name}`, which `{plain}` declares.");
+    let vis = match vis {
+        Visibility::Inherited => quote!(pub(self)),
+        vis => quote!(#vis),
+    };
     quote! {
-        #[doc = #client_docs]
-        #(#deprecated)*
-        #[derive(::core::clone::Clone, ::core::fmt::Debug)]
-        #vis struct #client<#channel = ::blixard_rpc::codegen::Channel>(
-            ::blixard_rpc::codegen::Client<#channel>,
-        );
-        #[doc = #server_docs]
-        #(#deprecated)*
-        #[allow(dead_code)]
-        #vis type #server<T> = ::blixard_rpc::codegen::Server<#marker, T>;
-        #[doc = #marker_docs]
-        #[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
-        #vis struct #marker;
+        ::blixard_rpc::set_prefix_in_iroh_service_to_rename_this_type! {
+            #vis:
+            #[doc = #client_docs] #(#deprecated)* #client,
+            #[doc = #server_docs] #(#deprecated)* #server,
+            #[doc = #marker_docs] #marker
+        }
     }
 }

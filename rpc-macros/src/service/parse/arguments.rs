@@ -31,7 +31,9 @@ pub(super) fn arguments(signature: &mut Signature, has_body: bool, errors: &Erro
         let FnArg::Typed(argument) = input else {
             continue;
         };
-        if is_context(argument, errors) {
+        if is_context(argument, errors)
+            || (first && argument.attrs.is_empty() && types::may_be_context(&argument.ty))
+        {
             let ident = match &*argument.pat {
                 Pat::Wild(wild) => Some(Ident::new("__cx", wild.underscore_token.span)),
                 _ => name(argument, has_body, errors),

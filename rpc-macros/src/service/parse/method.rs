@@ -192,7 +192,7 @@ fn response(signature: &Signature, settings: &MethodSettings, errors: &Errors) -
 
 /// Returns the response for the return type `Result<T, E>`.
 fn result(ty: &Type, is_async: bool, errors: &Errors) -> Option<Response> {
-    let Some(segment) = types::named(ty, "Result") else {
+    let Some(segment) = types::result(ty) else {
         // A missing `async` was reported already. Without `async`, the return type may be a future instead of the response.
         if is_async {
             let answer = match types::peel(ty) {

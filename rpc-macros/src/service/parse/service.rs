@@ -43,6 +43,7 @@ pub(crate) fn service(input: &RawTrait, settings: TokenStream, errors: &Errors) 
         docs: attr::docs(&input.attrs),
         vis: input.vis.clone(),
         ident: input.ident.clone(),
+        prefix: settings.prefix.unwrap_or_else(|| input.ident.clone()),
         full_name: match settings.package {
             Some(package) => format!("{package}.{name}"),
             None => name,

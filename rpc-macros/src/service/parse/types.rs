@@ -2,11 +2,11 @@
 //! path counts.
 
 use syn::{
-    Type, TypeImplTrait, TypePath, TypeReference,
+    PathSegment, Type, TypeImplTrait, TypePath, TypeReference,
     visit::{self, Visit},
 };
 
-use crate::{errors::Errors, service::model::Form};
+use crate::{errors::Errors, service::model::Form, types::last};
 
 pub(super) use crate::types::{arguments, named, peel};
 
@@ -56,8 +56,61 @@ const EITHER: [&str; 15] = [
 
 /// Returns `T` of `Streaming<T, E>`. Returns `Some(None)` if the type is a stream without `T`, and `None` if it is not a stream.
 pub(super) fn stream(ty: &Type) -> Option<Option<&Type>> {
-    named(ty, "Streaming").map(|segment| arguments(segment).first().copied())
+    let renamed = || {
+        unknown_generic(ty).filter(|last| {
+            let name = last.ident.to_string();
+            name.ends_with("Stream") || name.ends_with("Streaming")
+        })
+    };
+    let segment = named(ty, "Streaming").or_else(renamed)?;
+    Some(arguments(segment).first().copied())
 }
+
+/// Returns the last segment of a return type that is `Result`, under any name.
+pub(super) fn result(ty: &Type) -> Option<&PathSegment> {
+    named(ty, "Result").or_else(|| unknown_generic(ty).filter(|_| stream(ty).is_none()))
+}
+
+/// Returns whether the type can be `&Context` under another name. The compiler checks this later.
+pub(super) fn may_be_context(ty: &Type) -> bool {
+    let Type::Reference(reference) = peel(ty) else {
+        return false;
+    };
+    let is_plain = |last: &PathSegment| {
+        let name = last.ident.to_string();
+        last.arguments.is_none()
+            && name.starts_with(char::is_uppercase)
+            && !["String", "Path", "Self"].contains(&&*name)
+    };
+    reference.mutability.is_none()
+        && reference.lifetime.is_none()
+        && last(&reference.elem).is_some_and(is_plain)
+}
+
+/// Returns the last segment of a type that has type arguments and whose name is not known. Messages are not generic, so the type is probably
+/// an alias.
+fn unknown_generic(ty: &Type) -> Option<&PathSegment> {
+    let last = last(ty).filter(|last| !arguments(last).is_empty())?;
+    let mut known = FIELDS.iter().chain(&EITHER).chain(&GENERIC);
+    known.all(|name| last.ident != name).then_some(last)
+}
+
+/// Common generic types that are neither `Result` nor `Streaming`.
+const GENERIC: [&str; 13] = [
+    "Arc",
+    "Box",
+    "Pin",
+    "HashSet",
+    "BTreeSet",
+    "VecDeque",
+    "Json",
+    "Postcard",
+    "Response",
+    "BoxFuture",
+    "BoxStream",
+    "ReceiverStream",
+    "UnboundedReceiverStream",
+];
 
 /// Returns `T` of `Streaming<T>`. Reports an error if `T` is missing or cannot be sent.
 pub(super) fn item(ty: &Type, errors: &Errors) -> Option<Type> {
@@ -109,11 +162,6 @@ impl<'ast> Visit<'ast> for SendableCheck<'_> {
     fn visit_type_reference(&mut self, reference: &'ast TypeReference) {
         let what = self.what;
         match owned(&reference.elem) {
-            // The context is recognised by its name.
-            Some(owned) if owned.chars().all(char::is_alphanumeric) && !is_known(&owned) => self.report(
-                reference,
-                format_args!("{what} cannot be borrowed, because it is sent over the network: write `{owned}`; if this is the context of the call, import it as `Context`"),
-            ),
             Some(owned) => self.report(
                 reference,
                 format_args!("{what} cannot be borrowed, because it is sent over the network: write `{owned}`"),
@@ -167,11 +215,6 @@ impl<'ast> Visit<'ast> for SendableCheck<'_> {
             visit::visit_type_path(self, ty);
         }
     }
-}
-
-/// Returns whether a type of the standard library has this name.
-fn is_known(name: &str) -> bool {
-    name == "String" || name.starts_with(char::is_lowercase)
 }
 
 /// Returns the owned type to suggest instead of a reference to `ty`.

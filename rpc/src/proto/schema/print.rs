@@ -170,9 +170,7 @@ impl Printer<'_> {
             nested.options.as_ref().is_some_and(|it| it.map_entry())
                 && field
                     .type_name()
-                    .rsplit('.')
-                    .next()
-                    .is_some_and(|name| name == nested.name())
+                    .ends_with(&format!(".{}.{}", message.name(), nested.name()))
         });
         let described = match map_entry.map(|entry| entry.field.as_slice()) {
             Some([key, value]) => format!(
@@ -244,7 +242,10 @@ impl Printer<'_> {
             Type::Sint32 => "sint32".to_owned(),
             Type::Sint64 => "sint64".to_owned(),
             Type::Group | Type::Message | Type::Enum => {
-                let is_nested = |name: &str| message.nested_type.iter().any(|it| it.name() == name);
+                let is_nested = |name: &str| {
+                    message.nested_type.iter().any(|it| it.name() == name)
+                        || message.enum_type.iter().any(|it| it.name() == name)
+                };
                 self.type_name(field.type_name(), is_nested)
             }
         }
@@ -269,7 +270,7 @@ impl Printer<'_> {
             // In a package `demo.google.v1`, the name `google` would refer to `demo.google`.
             is_hidden(first) || package.split('.').skip(1).any(|part| part == first)
         };
-        if hidden {
+        if hidden || KEYWORDS.split(' ').any(|word| word == first) {
             return full.to_owned();
         }
         short.to_owned()
@@ -293,6 +294,8 @@ impl Printer<'_> {
 
     fn comment_text(&mut self, comment: &str) {
         for line in comment.lines() {
+            // protoc rejects control characters, even in comments.
+            let line = line.replace(|c: char| c.is_control() && c != '\t', " ");
             self.line(format!("//{line}").trim_end());
         }
     }
@@ -355,6 +358,10 @@ fn reserved(numbers: impl Iterator<Item = (i32, i32, bool)>, names: &[String]) -
         .map(|list| format!("reserved {};", list.join(", ")))
         .collect()
 }
+
+/// Words that protoc does not read as the name of a message, where a field or an argument begins.
+const KEYWORDS: &str = "bool bytes double enum extend extensions fixed32 fixed64 float group int32 int64 map message oneof option optional \
+    repeated required reserved sfixed32 sfixed64 sint32 sint64 stream string uint32 uint64";
 
 const DEPRECATED: &str = "option deprecated = true;";
 const DEPRECATED_FIELD: &str = " [deprecated = true]";

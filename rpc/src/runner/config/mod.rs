@@ -3,8 +3,6 @@
 mod error;
 mod grpc;
 mod key;
-#[cfg(any(feature = "iroh", feature = "grpc-tls"))]
-mod key_file;
 mod section;
 mod settings;
 #[cfg(any(feature = "iroh", feature = "grpc"))]

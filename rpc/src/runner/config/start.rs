@@ -5,16 +5,16 @@ use std::path::Path;
 
 #[cfg(feature = "grpc")]
 use super::grpc::{Compression, GrpcLimits, GrpcSettings, TlsSettings, WebOrigins};
-#[cfg(any(feature = "iroh", feature = "grpc-tls"))]
-use super::key_file;
 #[cfg(feature = "iroh")]
 use super::settings::{IrohSettings, Relays};
 use super::{error::ConfigError, settings::RunnerConfig};
+#[cfg(any(feature = "iroh", feature = "grpc-tls"))]
+use crate::key_file;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConfig, GrpcServer, KeepAlive, bind};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{
-    ALPN, Builder, Endpoint, IrohServer, SecretKey, presets, transport_config,
+    ALPN, Builder, Endpoint, IrohServer, SecretKey, explain_bind, presets, transport_config,
 };
 use crate::{
     runner::{Migration, ServiceRunner, Transport, service_runner::mistake},
@@ -90,7 +90,7 @@ impl IrohSettings {
     /// Fails if the key cannot be read, or if the address cannot be bound.
     pub async fn bind(&self) -> Result<Endpoint, ConfigError> {
         let bound = self.builder()?.bind().await;
-        bound.map_err(|error| self.cannot_be_bound(&error))
+        bound.map_err(|error| self.cannot_be_bound(&explain_bind(&error, self.bind)))
     }
 
     /// Creates an endpoint with these settings that is not bound yet, so that the caller can add further settings, such as hooks.
@@ -101,11 +101,8 @@ impl IrohSettings {
         let key = match &self.secret_key_file {
             Some(path) => {
                 let text = read("iroh.secret_key_file", path)?;
-                let key = String::from_utf8(text).ok();
-                let key = key.and_then(|text| text.trim().parse().ok()).ok_or_else(|| {
-                    let allowed = "it holds no key; allowed are 64 hexadecimal digits, such as `openssl rand -hex 32` prints";
-                    wrong("iroh.secret_key_file", path, allowed)
-                })?;
+                let key = key_file::parse(&text)
+                    .map_err(|why| wrong("iroh.secret_key_file", path, why))?;
                 check_secret("iroh.secret_key_file", path)?;
                 key
             }

@@ -19,6 +19,12 @@ mod clock;
 mod config;
 mod counts;
 mod monitor;
+#[allow(
+    unused,
+    unreachable_pub,
+    unnameable_types,
+    reason = "lints see generated code only in this crate"
+)]
 mod probe;
 mod response_time;
 mod side;

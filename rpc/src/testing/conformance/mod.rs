@@ -32,6 +32,12 @@ mod item;
 mod plan;
 mod probe;
 mod run;
+#[allow(
+    unused,
+    unreachable_pub,
+    unnameable_types,
+    reason = "lints see generated code only in this crate"
+)]
 mod service;
 mod subject;
 

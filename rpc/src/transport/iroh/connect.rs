@@ -5,9 +5,10 @@ use std::{fmt, str::FromStr, time::Duration};
 use iroh::{Endpoint, EndpointAddr, EndpointId};
 use iroh_tickets::endpoint::EndpointTicket;
 
-use super::{ALPN, link::IrohLink};
+use super::{ALPN, error::explain_dial, handle::EndpointHandle, link::IrohLink};
 use crate::{
     dispatch::Connect,
+    explain::no_answer,
     link::{Connection, LivenessConfig},
     status::{Result, Status},
 };
@@ -21,7 +22,7 @@ pub type IrohConnection = Connection<IrohLink>;
 /// Dials peers from an iroh endpoint.
 #[derive(Clone, Debug)]
 pub struct IrohConnector {
-    endpoint: Endpoint,
+    endpoint: EndpointHandle,
     timeout: Duration,
     liveness: LivenessConfig,
 }
@@ -30,6 +31,10 @@ impl IrohConnector {
     /// Creates a connector for `endpoint`. The endpoint may also serve, and may use other protocols.
     #[must_use]
     pub fn new(endpoint: Endpoint) -> Self {
+        Self::with_handle(EndpointHandle::borrowed(endpoint))
+    }
+
+    pub(crate) fn with_handle(endpoint: EndpointHandle) -> Self {
         Self {
             endpoint,
             timeout: CONNECT_TIMEOUT,
@@ -65,12 +70,15 @@ impl IrohConnector {
                 IrohLink::dialled(connection, self.endpoint.clone()),
                 self.liveness,
             )),
-            Ok(Err(error)) => Err(Status::unavailable(format!("cannot reach {id}: {error:#}"))
-                .with_source(error)
-                .with_not_accepted()),
+            Ok(Err(error)) => Err(Status::unavailable(format!(
+                "cannot reach {id}: {}",
+                explain_dial(&error)
+            ))
+            .with_explained_source(error)
+            .with_not_accepted()),
             Err(_) => Err(Status::unavailable(format!(
-                "cannot reach {id}: no answer within {:?}; is it running, and is its address right?",
-                self.timeout
+                "cannot reach {id}: {}",
+                no_answer(self.timeout)
             ))
             .with_not_accepted()),
         }

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use iroh::{
-    Endpoint, TransportAddr,
+    TransportAddr,
     endpoint::{
         Connection, ConnectionError, ReadError, RecvStream, SendStream, VarInt, WriteError,
     },
@@ -20,6 +20,7 @@ use super::{
     config::{
         CONNECTION_WINDOW_BYTES, IDLE_TIMEOUT, LANE_STREAMS, ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
     },
+    handle::EndpointHandle,
     port,
 };
 use crate::{
@@ -35,13 +36,13 @@ const CLOSE_LINGER: Duration = Duration::from_millis(500);
 pub struct IrohLink {
     connection: Connection,
     /// Endpoint that dialled the connection. Its connections are lost when its last handle is dropped.
-    endpoint: Option<Endpoint>,
+    endpoint: Option<EndpointHandle>,
     /// Maximum silence of the peer, if configured.
     max_silence: Option<Duration>,
 }
 
 impl IrohLink {
-    pub(super) fn dialled(connection: Connection, endpoint: Endpoint) -> Self {
+    pub(super) fn dialled(connection: Connection, endpoint: EndpointHandle) -> Self {
         set_windows(&connection);
         // The server opens a stream for each response that is too large for a lane.
         connection.set_max_concurrent_uni_streams(VarInt::from_u32(DEFAULT_MAX_CALLS));

@@ -1,11 +1,15 @@
 //! Carries calls over [iroh](https://iroh.computer): peer-to-peer QUIC connections that are dialled by public key.
 //!
+//! [`serve`](crate::serve) and [`connect`](crate::connect) cover the common cases. Use this module with an endpoint of your own, and close
+//! that endpoint before the program ends; otherwise iroh logs an error.
+//!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! use blixard_rpc::{Router, transport::iroh::{self, IrohServer, presets, SecretKey}};
 //!
 //! let endpoint = iroh::bind(presets::N0, SecretKey::generate()).await?;
 //! let server = IrohServer::new(Router::new()).spawn(endpoint);
+//! server.endpoint().online().await; // the ticket should contain a relay
 //! println!("{}", server.peer().ticket());
 //! # Ok(())
 //! # }
@@ -14,6 +18,8 @@
 mod accept;
 mod config;
 mod connect;
+mod error;
+mod handle;
 mod link;
 mod port;
 mod quotas;
@@ -31,8 +37,9 @@ pub use self::{
     link::IrohLink,
     quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
 };
+pub(crate) use self::{error::explain_bind, handle::EndpointHandle};
 pub use crate::link::{Limits, LivenessConfig};
 pub use iroh::{
-    Endpoint, EndpointAddr, EndpointId, SecretKey,
+    Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey,
     endpoint::{Builder, presets},
 };

@@ -5,7 +5,7 @@ mod machine;
 mod messages;
 mod migration;
 mod service;
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub(crate) mod validate;
 
 pub use health::{HealthCheck, HealthCheckStatus, Probe, RecoveryPolicy, VmHealth};
@@ -27,7 +27,7 @@ pub use migration::{
     TransferPart, TransferRecord, VmMoved,
 };
 pub use service::{Vms, VmsClient, VmsServer, VmsService};
-#[cfg(feature = "vm-host")]
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use validate::{
     MAX_COMMAND_LINE_BYTES, MAX_DISKS, MAX_HEALTH_CHECKS, MAX_NAME_BYTES, MAX_PORTS,
     MAX_PROBE_BYTES,

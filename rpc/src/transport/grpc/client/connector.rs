@@ -30,6 +30,7 @@ use crate::transport::grpc::tls::{ClientTls, is_certificate_refusal};
 use crate::{
     call::KeyId,
     dispatch::{BoxFuture, Connect},
+    explain::no_answer,
     status::{Result, Status},
     transport::grpc::{config::KeepAlive, http2::PingRules, protocol::encoding::Encoding},
 };
@@ -159,11 +160,7 @@ impl GrpcConnector {
                 format!("{error}; is the server running, and is the port right?").into()
             }
             Ok(Err(error)) => error,
-            Err(_) => format!(
-                "no answer within {:?}; is it running, and is its address right?",
-                self.timeout
-            )
-            .into(),
+            Err(_) => no_answer(self.timeout).into(),
         };
         Err(
             Status::unavailable(format!("cannot reach {peer}: {because}"))

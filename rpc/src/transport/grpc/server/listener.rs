@@ -10,7 +10,7 @@ use tokio::{
     net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host},
 };
 
-use crate::call::Peer;
+use crate::{call::Peer, explain::not_bound};
 
 /// Number of connections that the operating system queues until the server accepts them. Linux limits it to `net.core.somaxconn`.
 pub(crate) const BACKLOG: u32 = 4096;
@@ -24,7 +24,7 @@ pub(crate) async fn bind(addresses: impl ToSocketAddrs) -> io::Result<TcpListene
     for address in lookup_host(addresses).await? {
         match bind_one(address) {
             Ok(listener) => return Ok(listener),
-            Err(error) => failed = Some(error),
+            Err(error) => failed = Some(io::Error::new(error.kind(), not_bound(address, &error))),
         }
     }
     Err(failed

@@ -1,6 +1,18 @@
-//! Checks who can read the file of a secret key.
+//! Files of secret keys: their content, and who can read them.
 
 use std::path::Path;
+
+/// Reads the content of a file with an iroh key. Editors may have added white space or a byte order mark, or saved the text as UTF-16.
+///
+/// # Errors
+/// Returns the expected content.
+#[cfg(feature = "iroh")]
+pub(crate) fn parse(content: &[u8]) -> Result<iroh::SecretKey, &'static str> {
+    let text = String::from_utf8_lossy(content).replace('\0', "");
+    let text = text.trim_start_matches(['\u{feff}', char::REPLACEMENT_CHARACTER]);
+    let key = text.trim().to_ascii_lowercase().parse();
+    key.map_err(|_| "it holds no key; allowed are 64 hexadecimal digits, such as `openssl rand -hex 32` prints")
+}
 
 /// Checks that other users cannot read the file. Symbolic links are followed.
 ///
@@ -10,7 +22,7 @@ use std::path::Path;
 /// # Errors
 /// Returns the reason, with the command that removes it.
 #[cfg(unix)]
-pub(super) fn check(path: &Path) -> Result<(), String> {
+pub(crate) fn check(path: &Path) -> Result<(), String> {
     use std::os::unix::fs::MetadataExt as _;
 
     let Ok(found) = path.metadata() else {
@@ -32,7 +44,7 @@ pub(super) fn check(path: &Path) -> Result<(), String> {
     clippy::unnecessary_wraps,
     reason = "the files of other systems are not checked"
 )]
-pub(super) fn check(_: &Path) -> Result<(), String> {
+pub(crate) fn check(_: &Path) -> Result<(), String> {
     Ok(())
 }
 

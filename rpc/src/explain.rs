@@ -1,0 +1,34 @@
+//! Reasons for failed connections and sockets, in the same words on all transports.
+
+use std::time::Duration;
+
+/// Describes a peer that has not answered in time.
+pub(crate) fn no_answer(limit: Duration) -> String {
+    let unit = if limit == Duration::from_secs(1) {
+        "second"
+    } else {
+        "seconds"
+    };
+    format!(
+        "the peer did not answer within {} {unit}; is it running, and is its address right?",
+        limit.as_secs_f32()
+    )
+}
+
+/// Describes why an address cannot be bound.
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub(crate) fn not_bound(address: std::net::SocketAddr, error: &std::io::Error) -> String {
+    use std::io::ErrorKind;
+
+    let (ip, port) = (address.ip(), address.port());
+    match error.kind() {
+        ErrorKind::AddrInUse => {
+            format!("port {port} is in use; stop the other program, or choose another port")
+        }
+        ErrorKind::AddrNotAvailable => format!("{ip} is not an address of this machine"),
+        ErrorKind::PermissionDenied => {
+            format!("this user may not open port {port}; choose another port above 1023")
+        }
+        _ => format!("{address}: {error}"),
+    }
+}

@@ -1,0 +1,46 @@
+//! A guide from the first service to upgrades in production.
+//!
+//! | Chapter | Contents |
+//! |---|---|
+//! | 1. [declaring](crate::guide::declaring) | a trait, its implementation, and the generated types |
+//! | 2. [messages](crate::guide::messages) | structs, enums, and types of other crates |
+//! | 3. [connecting](crate::guide::connecting) | tickets, keys, restarts and relays |
+//! | 4. [streams](crate::guide::streams) | streams in both directions, and backpressure |
+//! | 5. [errors](crate::guide::errors) | statuses, typed errors, deadlines and retries |
+//! | 6. [middleware](crate::guide::middleware) | authorization, limits, metrics and traces |
+//! | 7. [grpc](crate::guide::grpc) | gRPC, browsers and other languages |
+//! | 8. [testing](crate::guide::testing) | tests without a network, and mocks |
+//! | 9. [upgrading](crate::guide::upgrading) | changes of a service while old peers are running |
+//! | 10. [migrating](crate::guide::migrating) | tables for users of tonic, tarpc and irpc |
+//!
+//! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
+
+#[doc = include_str!("../docs/guide/declaring.md")]
+pub mod declaring {}
+
+#[doc = include_str!("../docs/guide/messages.md")]
+pub mod messages {}
+
+#[doc = include_str!("../docs/guide/connecting.md")]
+pub mod connecting {}
+
+#[doc = include_str!("../docs/guide/streams.md")]
+pub mod streams {}
+
+#[doc = include_str!("../docs/guide/errors.md")]
+pub mod errors {}
+
+#[doc = include_str!("../docs/guide/middleware.md")]
+pub mod middleware {}
+
+#[doc = include_str!("../docs/guide/grpc.md")]
+pub mod grpc {}
+
+#[doc = include_str!("../docs/guide/testing.md")]
+pub mod testing {}
+
+#[doc = include_str!("../docs/guide/upgrading.md")]
+pub mod upgrading {}
+
+#[doc = include_str!("../docs/guide/migrating.md")]
+pub mod migrating {}

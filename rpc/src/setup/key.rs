@@ -1,0 +1,74 @@
+//! Stores the secret key of a program in a file.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind, Write as _},
+    path::Path,
+};
+
+use iroh::SecretKey;
+
+use crate::{
+    key_file,
+    random::random_u64,
+    status::{Result, Status},
+};
+
+/// Reads a secret key from a file. If the file does not exist, creates it with a new key.
+///
+/// The file contains 64 hexadecimal digits. On Unix, only its owner can read it. Its folder must exist, so that a disk that is not mounted
+/// does not result in a new key.
+///
+/// # Errors
+/// Returns `FAILED_PRECONDITION` if the file cannot be read or created, contains no key, or is readable by other users. An existing file is
+/// never changed.
+pub fn load_or_create_key(path: impl AsRef<Path>) -> Result<SecretKey> {
+    let path = path.as_ref();
+    let failed = |why: &str| {
+        Status::failed_precondition(format!("cannot use the key file {}: {why}", path.display()))
+    };
+    let content = match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            create(path).and_then(|()| fs::read(path))
+        }
+        content => content,
+    };
+    let content = content.map_err(|error| match error.kind() {
+        ErrorKind::NotFound if path.is_symlink() => {
+            failed("it is a link to a file that does not exist")
+        }
+        ErrorKind::NotFound => failed("its folder does not exist; create the folder"),
+        _ => failed(&error.to_string()),
+    })?;
+    let key = key_file::parse(&content).map_err(failed)?;
+    key_file::check(path).map_err(|why| failed(&why))?;
+    Ok(key)
+}
+
+/// Creates the file with a new key, unless another process does so first. A crash leaves a complete file or none.
+fn create(path: &Path) -> io::Result<()> {
+    let draft = path.with_added_extension(format!("{:x}.new", random_u64()));
+    // Unlike a rename, a link does not replace a file. Some file systems have no links.
+    let created =
+        write_new(&draft).and_then(|()| fs::hard_link(&draft, path).or_else(|_| write_new(path)));
+    let _ = fs::remove_file(draft);
+    match created {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    #[cfg(unix)]
+    File::open(path.with_file_name("."))?.sync_all()?;
+    Ok(())
+}
+
+fn write_new(path: &Path) -> io::Result<()> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create_new(true).open(path)?;
+    let digits = SecretKey::generate()
+        .to_bytes()
+        .map(|byte| format!("{byte:02x}"));
+    writeln!(file, "{}", digits.concat())?;
+    file.sync_all()
+}

@@ -1,0 +1,74 @@
+//! Explains the errors of iroh in plain words.
+
+use std::net::SocketAddr;
+
+use iroh::endpoint::{
+    BindError, ConnectError, ConnectWithOptsError, ConnectingError, ConnectionError,
+    TransportErrorCode,
+};
+
+use crate::explain::not_bound;
+
+/// Returns the reason why a peer could not be dialled.
+pub(super) fn explain_dial(error: &ConnectError) -> String {
+    let known = match error {
+        ConnectError::Connect { source, .. } => before_handshake(source),
+        ConnectError::Connection { source, .. }
+        | ConnectError::Connecting {
+            source: ConnectingError::ConnectionError { source, .. },
+            ..
+        } => in_handshake(source),
+        _ => None,
+    };
+    known.map_or_else(|| format!("{error:#}"), str::to_owned)
+}
+
+/// Returns the reason why an endpoint could not be bound to `address`.
+pub(crate) fn explain_bind(error: &BindError, address: Option<SocketAddr>) -> String {
+    match (error, address) {
+        (BindError::Sockets { source, .. }, Some(address)) => not_bound(address, source),
+        _ => format!("{error:#}"),
+    }
+}
+
+fn before_handshake(error: &ConnectWithOptsError) -> Option<&'static str> {
+    Some(match error {
+        ConnectWithOptsError::NoAddress { .. } => {
+            "no address is known for this key; use the peer's ticket, or let the peer publish its address"
+        }
+        ConnectWithOptsError::SelfConnect { .. } => {
+            "this is the caller's own key; give the client a key of its own, or connect through the running server"
+        }
+        ConnectWithOptsError::EndpointClosed { .. } => "the local endpoint was shut down",
+        _ => return None,
+    })
+}
+
+fn in_handshake(error: &ConnectionError) -> Option<&'static str> {
+    Some(match error {
+        ConnectionError::TransportError(error)
+            if error.code == TransportErrorCode::crypto(UNKNOWN_CA) =>
+        {
+            "another key answers at this address; get a new ticket, or start the server with its previous key"
+        }
+        ConnectionError::ConnectionClosed(close)
+            if close.error_code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) =>
+        {
+            "the peer answers, but does not serve blixard-rpc"
+        }
+        ConnectionError::ConnectionClosed(close)
+            if close.error_code == TransportErrorCode::CONNECTION_REFUSED =>
+        {
+            "the peer refused the connection; it may be shutting down"
+        }
+        ConnectionError::TimedOut => {
+            "the peer did not answer; is it running, and is its address right?"
+        }
+        _ => return None,
+    })
+}
+
+/// TLS alert with which iroh rejects an unexpected key (RFC 8446, section 6).
+const UNKNOWN_CA: u8 = 48;
+/// TLS alert of a server that does not know the ALPN.
+const NO_APPLICATION_PROTOCOL: u8 = 120;

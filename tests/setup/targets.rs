@@ -1,0 +1,118 @@
+//! Every kind of target can be reached.
+
+use std::{net::Ipv4Addr, time::Duration};
+
+use blixard_rpc::{
+    ConnectClient, Context, Reach, connect, serve,
+    setup::load_or_create_key,
+    transport::{
+        grpc::{ClientTls, GrpcServer, ServerTls},
+        iroh::{IrohPeer, SecretKey},
+    },
+};
+use blixard_tests::{folder::Folder, net::soon, secrets::Secrets};
+use iroh_relay::server::{RelayConfig, Server, ServerConfig};
+
+use crate::{Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback};
+
+#[tokio::test]
+async fn servers_see_the_key_of_their_caller() {
+    let (one, other) = (
+        on_loopback().spawn().await.unwrap(),
+        on_loopback().spawn().await.unwrap(),
+    );
+    let folder = Folder::new("setup");
+    let file = folder.path().join("client.key");
+    let channel = connect(format!(" {}\r\n", one.ticket()))
+        .key_file(&file)
+        .await
+        .unwrap();
+    assert_eq!(
+        caller(channel).await,
+        load_or_create_key(file).unwrap().public().to_string()
+    );
+    assert_eq!(
+        caller(other.connect(one.ticket()).await.unwrap()).await,
+        other.id().to_string()
+    );
+    // The first server has learned the address of the second one.
+    assert_eq!(
+        caller(one.connect(other.id()).await.unwrap()).await,
+        one.id().to_string()
+    );
+    for own in [one.ticket(), one.id().to_string()] {
+        assert_eq!(caller(one.connect(own).await.unwrap()).await, "memory");
+    }
+}
+
+#[tokio::test]
+async fn urls_use_grpc() {
+    let plain = on_loopback().grpc("localhost:0").spawn().await.unwrap();
+    let channel = connect(format!("http://{}", plain.grpc_addr().unwrap()))
+        .await
+        .unwrap();
+    assert!(caller(channel).await.starts_with("127.0.0.1:"));
+
+    let secrets = Secrets::new();
+    let tls = ServerTls::new(secrets.server.certificate(), secrets.server.key()).unwrap();
+    let secure = on_loopback().grpc_with("127.0.0.1:0", |router| GrpcServer::new(router).tls(tls));
+    let url = format!(
+        "https://localhost:{}",
+        secure.spawn().await.unwrap().grpc_addr().unwrap().port()
+    );
+    connect(&url).await.unwrap_err();
+    let channel = connect(url)
+        .tls(ClientTls::new(secrets.authority()).unwrap())
+        .await
+        .unwrap();
+    assert!(caller(channel).await.starts_with("127.0.0.1:"));
+}
+
+#[tokio::test]
+async fn the_first_ticket_works_through_the_relay() {
+    let mut config = ServerConfig::default();
+    config.relay = Some(RelayConfig::new((Ipv4Addr::LOCALHOST, 0)));
+    let relay = Server::spawn(config).await.unwrap();
+    let url = format!("http://{}", relay.http_addr().unwrap())
+        .parse()
+        .unwrap();
+    let server = on_loopback()
+        .reach(Reach::Relays(vec![url]))
+        .spawn()
+        .await
+        .unwrap();
+    let mut address = server
+        .ticket()
+        .parse::<IrohPeer>()
+        .unwrap()
+        .address()
+        .clone();
+    address.addrs.retain(|it| it.is_relay());
+    assert_eq!(address.addrs.len(), 1);
+    let channel = connect(IrohPeer::from(address).ticket()).await.unwrap();
+    assert_eq!(caller(channel).await.len(), 64);
+}
+
+#[tokio::test]
+async fn a_stream_outlives_its_client() {
+    let server = on_loopback().spawn().await.unwrap();
+    let client = MirrorClient::connect(server.ticket()).await.unwrap();
+    let numbers = client.count(Duration::from_secs(2)).await.unwrap();
+    drop(client);
+    assert_eq!(numbers.collect().await.unwrap(), [1, 2]);
+}
+
+#[tokio::test]
+async fn clients_continue_after_a_restart() {
+    let key = SecretKey::generate();
+    let start = || serve(MirrorServer::new(Plain)).key(key.clone()).spawn();
+    let server = start().await.unwrap();
+    let ticket = server.ticket();
+    let before = MirrorClient::connect(&ticket).await.unwrap();
+    server.shutdown().await;
+    let meanwhile = MirrorClient::connect(&ticket).lazy().await.unwrap();
+    assert_eq!(start().await.unwrap().ticket(), ticket);
+    for client in [before, meanwhile] {
+        soon(client.caller(&Context::background())).await.unwrap();
+    }
+}

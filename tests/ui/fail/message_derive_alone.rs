@@ -1,8 +1,0 @@
-use blixard_rpc::Message;
-
-#[derive(Message)]
-struct Greeting {
-    text: String,
-}
-
-fn main() {}

@@ -1,0 +1,73 @@
+//! A message can have derives and attributes of serde, which do not affect calls. Without them, it behaves as if it had the plain derives.
+#![deny(warnings)]
+
+use blixard_rpc::{Memory, Result, block_on, iroh_service, message};
+use serde::{Deserialize, Serialize};
+use serde_json::{from_str, to_string};
+
+#[message]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Job {
+    job_id: u64,
+    #[serde(skip)]
+    secret: String,
+    #[serde(flatten)]
+    owner: Owner,
+}
+
+#[derive(Clone, Debug, PartialEq, serde::Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+#[message]
+pub struct Owner {
+    name: String,
+}
+
+#[iroh_service]
+pub trait Jobs {
+    async fn echo(&self, job: Job) -> Result<Job> {
+        Ok(job)
+    }
+}
+
+impl Jobs for () {}
+
+macro_rules! shapes {
+    ($module:ident, $attribute:meta) => {
+        mod $module {
+            #[$attribute]
+            pub struct Unit;
+            #[$attribute]
+            pub struct Point { x: u32, r#type: String }
+            #[$attribute]
+            pub enum Shape { Empty, Unit(Unit), At(Point), Line { length: u32 } }
+        }
+    };
+}
+
+shapes!(ours, blixard_rpc::message);
+shapes!(derived, derive(serde::Serialize, serde::Deserialize));
+
+fn main() {
+    let job = Job { job_id: 1, secret: "kept".into(), owner: Owner { name: "Ada".into() } };
+    assert_eq!(to_string(&job).unwrap(), r#"{"jobId":1,"NAME":"Ada"}"#);
+    let jobs = JobsClient::new(Memory::new(JobsServer::new(())));
+    assert_eq!(block_on(jobs.echo(job.clone())).unwrap(), job);
+
+    for (text, is_valid) in [
+        (r#""Empty""#, true),
+        (r#"{"Unit":null}"#, true),
+        (r#"{"At":{"type":"a","more":[1],"x":1}}"#, true),
+        (r#"{"At":[1,"a"]}"#, true),
+        (r#"{"Line":{"length":2}}"#, true),
+        (r#"{"At":{"x":1}}"#, false),
+        (r#"{"At":[1]}"#, false),
+        (r#"{"Line":{"length":2,"length":3}}"#, false),
+        (r#"{"Unit":1}"#, false),
+        (r#""Other""#, false),
+    ] {
+        let ours = from_str::<ours::Shape>(text).and_then(|it| to_string(&it)).ok();
+        let derived = from_str::<derived::Shape>(text).and_then(|it| to_string(&it)).ok();
+        assert_eq!((ours.is_some(), ours), (is_valid, derived), "{text}");
+    }
+}
