@@ -73,6 +73,14 @@ peers *ARGS:
 instructions *ARGS:
     bash .ci/instructions {{ARGS}}
 
+# Packages the crates, runs the README's program with them, and compiles the released examples with them.
+packages:
+    bash .ci/packages
+
+# Compares the public API with that of the release; needs `cargo install cargo-semver-checks`.
+semver RELEASED="aaa05ce":
+    cargo semver-checks --workspace --all-features --release-type minor --baseline-rev {{RELEASED}}
+
 # Builds and opens the documentation of every public item.
 doc:
     cargo doc --workspace --no-deps --open
