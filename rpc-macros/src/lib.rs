@@ -57,8 +57,8 @@ pub fn iroh_service(settings: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// The documentation of the module `message` of `blixard_rpc` lists the protobuf type of each Rust type.
 ///
-/// The attribute also implements serde's `Serialize` and `Deserialize`, unless the type derives them. Your own derives and `#[serde(..)]`
-/// attributes apply to other formats, and have no effect on calls. Other attributes of the item are kept.
+/// The attribute also implements serde's `Serialize` and `Deserialize`, unless the type derives one of them. Such derives
+/// belong below `#[message]`. They and `#[serde(..)]` attributes apply to other formats, and have no effect on calls. Other attributes of the item are kept.
 #[proc_macro_attribute]
 pub fn message(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut arguments = arguments.into();

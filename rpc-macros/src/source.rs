@@ -4,9 +4,9 @@
 
 use std::fs;
 
-use syn::{Attribute, parse::Parser as _};
+use syn::{Attribute, Meta, Token, parse::Parser as _, punctuated::Punctuated};
 
-/// Returns the attributes directly above the attribute that is being expanded.
+/// Returns the attributes directly above the attribute that is being expanded. Their strings are empty.
 pub(crate) fn attributes_above() -> Vec<Attribute> {
     let read = || {
         let here = proc_macro::is_available().then(proc_macro::Span::call_site)?;
@@ -16,6 +16,17 @@ pub(crate) fn attributes_above() -> Vec<Attribute> {
     read().unwrap_or_default()
 }
 
+/// Returns the content of the attributes, as if all conditions of `#[cfg_attr]` were true.
+pub(crate) fn unconditional(attrs: &[Attribute]) -> impl Iterator<Item = Meta> {
+    attrs.iter().flat_map(|attr| {
+        if !attr.path().is_ident("cfg_attr") {
+            return vec![attr.meta.clone()];
+        }
+        let parts = attr.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated);
+        parts.unwrap_or_default().into_iter().skip(1).collect()
+    })
+}
+
 /// Returns the attributes that end at a position. Lines and columns are counted from 1.
 fn attributes_before(text: &str, line: usize, column: usize) -> Vec<Attribute> {
     let mut lines: Vec<&str> = text.lines().take(line).collect();
@@ -23,33 +34,46 @@ fn attributes_before(text: &str, line: usize, column: usize) -> Vec<Attribute> {
     let last: String = last.chars().take(column.saturating_sub(1)).collect();
     lines.push(&last);
     let (mut found, mut pending) = (Vec::new(), String::new());
-    for line in lines.into_iter().rev().map(str::trim) {
-        if line.is_empty() || line.starts_with("//") {
-            continue;
-        }
-        pending.insert_str(0, &format!("{line}\n"));
-        if line.contains(['{', '}', ';']) {
+    // The compiler prints errors for text that it cannot split into tokens, so the search ends at the first unusual character.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "#[]():,._=\" \t".contains(c);
+    for line in lines.into_iter().rev().map_while(code) {
+        if !line.chars().all(is_plain) {
             break;
         }
-        if line.starts_with("#[") {
-            // The compiler prints errors for text that it cannot split into tokens, so only the names in an attribute are parsed.
-            found.extend(simplified(&pending));
+        pending.insert_str(0, line.trim());
+        let count = |c| pending.matches(c).count();
+        if pending.starts_with("#[") && count('[') == count(']') && count('(') == count(')') {
+            found.extend(
+                Attribute::parse_outer
+                    .parse_str(&pending)
+                    .unwrap_or_default(),
+            );
             pending.clear();
         }
     }
     found
 }
 
-/// Parses attributes that consist only of paths and lists of paths.
-fn simplified(text: &str) -> Vec<Attribute> {
-    let code = text.lines().filter_map(|line| line.split("//").next());
-    let code: String = code.collect();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "#[]():,_ ".contains(c);
-    let count = |c| code.matches(c).count();
-    if !code.chars().all(is_plain) || count('[') != count(']') || count('(') != count(')') {
-        return Vec::new();
+/// Removes comments and the content of strings from a line. Returns `None` if one of them continues on the next line.
+fn code(line: &str) -> Option<String> {
+    let line = line.replace("\\\\", "").replace("\\\"", "");
+    let (mut rest, mut code) = (&*line, String::new());
+    while let Some(at) = rest.find(['"', '/']) {
+        code.push_str(&rest[..at]);
+        rest = if let Some(string) = rest[at..].strip_prefix('"') {
+            // Raw strings are not supported.
+            if code.ends_with('#') {
+                return None;
+            }
+            code.push_str("\"\"");
+            string.split_once('"')?.1
+        } else if rest[at..].starts_with("//") {
+            ""
+        } else {
+            rest[at..].strip_prefix("/*")?.split_once("*/")?.1
+        };
     }
-    Attribute::parse_outer.parse_str(&code).unwrap_or_default()
+    Some(code + rest)
 }
 
 #[cfg(test)]
@@ -66,7 +90,8 @@ mod tests {
                 "#[derive(\n  A, // why\n  b::B,\n)]\r\n/// Text; more.\n#[c]\n",
                 2,
             ),
-            ("#[derive(A)]\n#[serde(rename = \"b\")]\n", 1),
+            ("#[derive(A)]\n#[serde(rename = \"{b}; //\\\"\")]\n", 2),
+            ("#[derive(A)] // a; b\n/** Text. */\n", 1),
             ("#[derive(A)]\nstruct B;\n", 0),
             ("#[derive(A)] struct B(u8);\n", 0),
             ("#[derive(A)]\nstruct B {\n}\n\n", 0),

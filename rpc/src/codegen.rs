@@ -321,11 +321,11 @@ macro_rules! __value_by_serde {
     };
 }
 
-/// Implements a trait of serde for a message.
+/// Implements the traits of serde for a message.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __serde {
-    (Serialize for $type:ty) => {
+    ($type:ty) => {
         impl $crate::codegen::serde::Serialize for $type {
             fn serialize<__S: $crate::codegen::serde::Serializer>(
                 &self,
@@ -334,8 +334,7 @@ macro_rules! __serde {
                 $crate::codegen::Field::serialize(self, serializer)
             }
         }
-    };
-    (Deserialize for $type:ty) => {
+
         impl<'de> $crate::codegen::serde::Deserialize<'de> for $type {
             fn deserialize<__D: $crate::codegen::serde::Deserializer<'de>>(
                 deserializer: __D,
@@ -394,6 +393,9 @@ macro_rules! __client {
                 Self(self.0.with(options))
             }
         }
+    };
+    ($vis:vis $client:ident, connect) => {
+        $crate::__client!($vis $client);
 
         impl $crate::ConnectClient for $client {
             fn from_connected(channel: $crate::Channel) -> Self {

@@ -41,8 +41,19 @@ async fn servers_see_the_key_of_their_caller() {
         one.id().to_string()
     );
     for own in [one.ticket(), one.id().to_string()] {
-        assert_eq!(caller(one.connect(own).await.unwrap()).await, "memory");
+        assert_eq!(
+            caller(one.connect(own).await.unwrap()).await,
+            one.id().to_string()
+        );
     }
+    let own = MirrorClient::new(one.connect(one.id()).await.unwrap());
+    one.shutdown().await;
+    assert!(
+        !own.caller(&Context::background())
+            .await
+            .unwrap_err()
+            .was_accepted()
+    );
 }
 
 #[tokio::test]

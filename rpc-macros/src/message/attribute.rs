@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     errors::unparsed,
-    source::attributes_above,
+    source::{attributes_above, unconditional},
     types::{arguments, named},
 };
 
@@ -87,8 +87,8 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
         );
     }
     let attrs = [attributes_above(), input.attrs.clone()].concat();
-    let (writes, reads) = (derives(&attrs, "Serialize"), derives(&attrs, "Deserialize"));
-    if !writes && !reads {
+    let has_serde = derives_serde(&attrs);
+    if !has_serde {
         RefuseSerde(&mut errors).visit_derive_input_mut(&mut input);
     }
     // With `#[cfg]` inside of the item, the fields are known only when the derive runs, after the compiler has evaluated `#[cfg]`. The derive
@@ -111,8 +111,7 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
     let mut attrs = input.attrs.iter();
     let is_deprecated = attrs.any(|attr| attr.path().is_ident("deprecated"));
     let allow = is_deprecated.then(|| quote!(#[allow(deprecated)]));
-    let serialize = (!writes).then(|| quote!(::blixard_rpc::__serde!(Serialize for #ident);));
-    let deserialize = (!reads).then(|| quote!(::blixard_rpc::__serde!(Deserialize for #ident);));
+    let serde = (!has_serde).then(|| quote!(::blixard_rpc::__serde!(#ident);));
     let input = with_empty_generics(&input);
     quote! {
         #[derive(::blixard_rpc::Message)]
@@ -120,8 +119,7 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
         #input
         #allow
         const _: () = {
-            #serialize
-            #deserialize
+            #serde
             #key
             #(#converters)*
         };
@@ -229,17 +227,21 @@ const KEYS: [&str; 20] = [
     "EndpointId",
 ];
 
-/// Returns whether the attributes derive the trait of serde with this name.
-fn derives(attrs: &[Attribute], name: &str) -> bool {
-    let derives = attrs.iter().filter(|attr| attr.path().is_ident("derive"));
+/// Returns whether the attributes derive a trait of serde.
+fn derives_serde(attrs: &[Attribute]) -> bool {
+    let derives = unconditional(attrs).filter(|attr| attr.path().is_ident("derive"));
     let mut traits = derives.flat_map(|attr| {
-        let traits = attr.parse_args_with(Punctuated::<Path, Token![,]>::parse_terminated);
+        let traits = attr
+            .require_list()
+            .and_then(|list| list.parse_args_with(Punctuated::<Path, Token![,]>::parse_terminated));
         traits.unwrap_or_default()
     });
     traits.any(|path| {
         let mut names = path.segments.iter().rev().map(|it| it.ident.to_string());
         // Other crates, such as rkyv, have traits with the same names.
-        names.next().is_some_and(|last| last == name)
+        names
+            .next()
+            .is_some_and(|last| last == "Serialize" || last == "Deserialize")
             && names
                 .next()
                 .is_none_or(|module| module.starts_with("serde"))

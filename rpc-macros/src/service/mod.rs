@@ -8,22 +8,26 @@ mod raw;
 
 use proc_macro2::{Span, TokenStream};
 
-use crate::{errors::Errors, source::attributes_above};
+use crate::{
+    errors::Errors,
+    source::{attributes_above, unconditional},
+};
 
 /// Expands `#[iroh_service(settings)]` on `item`.
 pub(crate) fn attribute(settings: TokenStream, item: TokenStream) -> TokenStream {
     let errors = Errors::default();
-    if is_below_automock() {
-        // mockall copies this attribute to the items of the mock. Only the trait reports the mistake.
-        errors.push(syn::Error::new(
-            Span::call_site(),
-            "write `#[iroh_service]` above `#[automock]`",
-        ));
-        if parse::raw_trait(item.clone(), &Errors::default()).is_none() {
-            return item;
-        }
-    }
     let Some(input) = parse::raw_trait(item.clone(), &errors) else {
+        // mockall copies this attribute to the items of the mock. Only the main struct reports the mistake.
+        if is_below_automock() {
+            let error = syn::Error::new(
+                Span::call_site(),
+                "write `#[iroh_service]` above `#[automock]`",
+            );
+            let is_main = syn::parse2(item.clone())
+                .is_ok_and(|it: syn::ItemStruct| !it.ident.to_string().contains('_'));
+            let error = is_main.then(|| error.into_compile_error());
+            return quote::quote!(#error #item);
+        }
         return errors.with(item);
     };
     let service = parse::service(&input, settings, &errors);
@@ -37,7 +41,7 @@ pub(crate) fn attribute(settings: TokenStream, item: TokenStream) -> TokenStream
 
 /// Returns whether mockall has expanded the trait first.
 fn is_below_automock() -> bool {
-    attributes_above().iter().any(|attr| {
+    unconditional(&attributes_above()).any(|attr| {
         let last = attr.path().segments.last();
         last.is_some_and(|last| last.ident == "automock")
     })

@@ -18,7 +18,9 @@ use super::{
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{self, GrpcServer};
 use crate::{
-    dispatch::{BoxFuture, Channel},
+    call::{Peer, Request},
+    dispatch::{BoxFuture, Channel, Layer as _},
+    middleware::{Next, from_fn},
     pool::Pool,
     server::Router,
     status::{Result, Status},
@@ -157,7 +159,7 @@ impl Serve {
             None => None,
         };
         let endpoint = bind_when_free(&key, &self.reach, sockets).await?;
-        if self.reach != Reach::Direct {
+        if ![Reach::Direct, Reach::Relays(Vec::new())].contains(&self.reach) {
             wait_for_relay(&endpoint).await?;
         }
         let iroh = (self.iroh)(self.router.clone()).spawn(Endpoint::clone(&endpoint));
@@ -169,7 +171,7 @@ impl Serve {
             endpoint: Endpoint::clone(&endpoint),
             local: LocalServer {
                 id: endpoint.id(),
-                memory: Channel::new(Memory::new(self.router)),
+                memory: in_memory(self.router, endpoint.id(), stop.clone()),
                 pool: Pool::new(IrohConnector::with_handle(endpoint.clone())),
             },
             #[cfg(feature = "grpc")]
@@ -258,7 +260,7 @@ impl Serving {
 
     /// Connects like [`connect`], but with the key and the sockets of this server.
     ///
-    /// If the target is this server, calls stay in memory, and handlers see the caller as [`Peer::Memory`](crate::Peer::Memory).
+    /// If the target is this server, calls stay in memory. They pass the layers of the router with the server's own key.
     pub fn connect(&self, target: impl fmt::Display) -> Connecting {
         let mut connecting = connect(target);
         connecting.server = Some(self.local.clone());
@@ -293,6 +295,21 @@ impl Serving {
             () = signals.next() => {}
         }
     }
+}
+
+/// Returns the channel from a server to itself.
+fn in_memory(router: Router, id: EndpointId, stop: CancellationToken) -> Channel {
+    let as_peer = from_fn(move |mut request: Request, next: Next| {
+        let has_stopped = stop.is_cancelled();
+        request.peer = Peer::Key(*id.as_bytes());
+        async move {
+            if has_stopped {
+                return Err(Status::unavailable("the server was shut down").with_not_accepted());
+            }
+            next.run(request).await
+        }
+    });
+    Channel::new(Memory::new(as_peer.layer(router)))
 }
 
 /// Returns the address for a text such as `localhost:4919`. Prefers IPv4, which more clients have.

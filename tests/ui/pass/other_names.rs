@@ -48,7 +48,7 @@ fn main() -> Outcome<()> {
         let lines = vm.echo(&Cx::background(), RpcStream::from_iter(["a".to_owned()])).await?;
         assert_eq!(lines.collect().await?, ["a"]);
         let other = VmServiceClient::new(Channel::new(Memory::new(VmServiceServer::new(Mine))));
-        assert_eq!(other.connect().await?, 7);
+        assert_eq!(VmServiceClient::connect(&other).await?, 7);
         Ok(())
     })
 }

@@ -16,7 +16,8 @@ pub struct Job {
     owner: Owner,
 }
 
-#[derive(Clone, Debug, PartialEq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq)]
+#[cfg_attr(all(), derive(serde::Serialize, serde::Deserialize))]
 #[serde(rename_all = "UPPERCASE")]
 #[message]
 pub struct Owner {

@@ -18,8 +18,9 @@ pub(super) fn client(service: &Service) -> TokenStream {
         .iter()
         .enumerate()
         .map(|(position, method)| call(service, method, position));
+    let connect = connect(service).map(|_| quote!(, connect));
     quote! {
-        ::blixard_rpc::__client!(#vis #client);
+        ::blixard_rpc::__client!(#vis #client #connect);
         impl<__C: __rpc::Dispatch + __rpc::Clone> #ident for #client<__C> {
             #(#methods)*
         }

@@ -75,7 +75,7 @@ fn implementations(input: &RawTrait, prefix: &Ident) -> TokenStream {
                 ::core::unreachable!()
             }
         }
-        ::blixard_rpc::__client!(#vis #client);
+        ::blixard_rpc::__client!(#vis #client, connect);
     };
     if !input.generics.params.is_empty() {
         return own;

@@ -96,7 +96,12 @@ fn unknown_generic(ty: &Type) -> Option<&PathSegment> {
 }
 
 /// Common generic types that are neither `Result` nor `Streaming`.
-const GENERIC: [&str; 13] = [
+const GENERIC: [&str; 18] = [
+    "Rc",
+    "Cow",
+    "Range",
+    "Receiver",
+    "IndexMap",
     "Arc",
     "Box",
     "Pin",
