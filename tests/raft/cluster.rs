@@ -164,6 +164,21 @@ struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     async fn start(space: Option<&'a Space>) -> Self {
+        let cluster = Self::start_nodes(space).await;
+        cluster.form().await;
+        cluster
+    }
+
+    /// Makes the nodes a cluster.
+    async fn form(&self) {
+        let client = &self.client;
+        let first = client.node(1).unwrap();
+        // On a busy machine, the first call can time out although it takes effect.
+        while first.begin(vec![1, 2, 3]).await.is_err() && client.leader().await.is_none() {}
+        elected(client, None).await.unwrap();
+    }
+
+    async fn start_nodes(space: Option<&'a Space>) -> Self {
         let folder = Folder::new("cluster");
         let disks = (1..=3).filter(|_| space.is_some());
         let disks = disks.map(|id: u64| Disk::mount(folder.path().join(id.to_string())));
@@ -178,10 +193,6 @@ impl<'a> Cluster<'a> {
             processes.start(&layout, member.id).await.unwrap();
         }
         let client = Arc::new(Client::new(&layout).await.unwrap());
-        let first = client.node(1).unwrap();
-        // On a busy machine, the first call can time out although it takes effect.
-        while first.begin(vec![1, 2, 3]).await.is_err() && client.leader().await.is_none() {}
-        elected(&client, None).await.unwrap();
         Self {
             layout,
             processes,

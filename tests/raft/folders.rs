@@ -8,8 +8,10 @@ use blixard_rpc::{
     transport::iroh::{IrohConnector, SecretKey, bind, presets},
 };
 use blixard_services::node::{NodeHealth as _, NodeHealthClient};
+use blixard_tests::seed::Seed;
+use tokio::time::timeout;
 
-use crate::{Cluster, data};
+use crate::{Cluster, PATIENCE, data};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_folders_of_all_nodes_can_be_moved() {
@@ -31,6 +33,17 @@ async fn the_folders_of_all_nodes_can_be_moved() {
     for id in 1..=3 {
         cluster.reports(id, "").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_does_not_know_the_voters_elects_no_outdated_leader() {
+    let (mut cluster, mut seed) = (Cluster::start_nodes(None).await, Seed::of_this_run());
+    cluster.copy_folder(&mut seed).await;
+    cluster.form().await;
+    cluster.caught_up().await;
+    timeout(PATIENCE, cluster.restore_folder(&mut seed))
+        .await
+        .unwrap();
 }
 
 impl Cluster<'_> {

@@ -25,7 +25,7 @@ use super::{
     folder::{Electorate, Folder, store_of},
     format::{Decode, Encode},
     snapshot_file::SnapshotFile,
-    with_store::WithStore,
+    with_store::{Ballot, WithStore},
 };
 
 /// Receiver of requests for openraft. Serve it with [`Transport::server`](crate::Transport::server).
@@ -98,8 +98,12 @@ where
 
     /// Encodes a response, which states the data folder of this member.
     fn seal(&self, message: impl Encode) -> Result<RaftMessage> {
+        encode(0, &self.with_store(message))
+    }
+
+    fn with_store<T>(&self, message: T) -> WithStore<T> {
         let store = self.folder.as_ref().map(Folder::id);
-        encode(0, &WithStore { message, store })
+        WithStore { message, store }
     }
 
     /// Answers each append request. The response stream ends after the first rejected or invalid request, or when the engine stops.
@@ -153,6 +157,7 @@ where
             Ask::Vote | Ask::PreVote => {
                 let request: VoteRequest<C> = self.open(&message)?;
                 check::<C>(from, &request.vote)?;
+                let is_in_doubt = self.folder.as_ref().is_some_and(Folder::is_in_doubt);
                 let is_permitted = match &self.folder {
                     Some(folder) => folder.permits(&request).await,
                     None => true,
@@ -164,7 +169,14 @@ where
                 };
                 let mut answer = answer.map_err(stopped)?;
                 answer.vote_granted &= is_permitted;
-                self.seal(answer)
+                let answer = self.with_store(answer);
+                encode(
+                    0,
+                    &Ballot {
+                        answer,
+                        is_in_doubt,
+                    },
+                )
             }
             Ask::TransferLeader => {
                 let request: TransferLeaderRequest<C> = self.open(&message)?;

@@ -41,7 +41,8 @@ use super::{
 ///   that the sender expects. A member with another folder refuses the request.
 /// - A **copied** folder is in doubt, because it may lack entries that the member has acknowledged since the copy was made. Until the member
 ///   has caught up with the leader, it takes part in an election only if all other voters answer, and no voter has a newer log or vote than
-///   the candidate. Together, the voters then know every committed entry, and so does the candidate.
+///   the candidate. Together, the voters then know every committed entry, and so does the candidate. Both the member and the candidate ask
+///   the voters that they know, because the membership in the copy may be outdated as well.
 ///
 /// Disable `enable_leader_restore` in the engine's configuration. Otherwise, a restarted leader continues without an election. It would then
 /// read old values at first, and reuse log ids if its folder is an outdated copy.
@@ -216,7 +217,7 @@ impl Folder {
     }
 
     /// Asks all voters but this member and the candidate, whose state is in the request.
-    async fn all_agree<C>(&self, request: &VoteRequest<C>) -> bool
+    pub(super) async fn all_agree<C>(&self, request: &VoteRequest<C>) -> bool
     where
         C: RaftTypeConfig<NodeId = u64>,
     {

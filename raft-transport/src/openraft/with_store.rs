@@ -44,6 +44,43 @@ impl<T: Decode> Decode for WithStore<T> {
     }
 }
 
+/// Response to a candidate, which states whether the folder of the voter is a copy that may be outdated.
+///
+/// ```text
+/// | message, in postcard | marker (8 bytes) | id (16 bytes) | 1, only for a copy |
+/// ```
+pub(super) struct Ballot<T> {
+    pub(super) answer: WithStore<T>,
+    pub(super) is_in_doubt: bool,
+}
+
+impl<T: Encode> Encode for Ballot<T> {
+    fn to_bytes(&self) -> Result<Vec<u8>> {
+        let mut bytes = self.answer.to_bytes()?;
+        bytes.extend(self.is_in_doubt.then_some(IN_DOUBT));
+        Ok(bytes)
+    }
+}
+
+impl<T: Decode> Decode for Ballot<T> {
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        // The rest still begins with the marker.
+        let (answer, rest) = WithStore::take_from(bytes)?;
+        let flag = answer
+            .store
+            .and_then(|id| rest.get(MARKER.len() + id.as_bytes().len()));
+        let is_in_doubt = flag == Some(&IN_DOUBT);
+        Ok((
+            Self {
+                answer,
+                is_in_doubt,
+            },
+            rest,
+        ))
+    }
+}
+
+const IN_DOUBT: u8 = 1;
 const MARKER: [u8; 8] = *b"\0folder\0";
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ impl Cluster<'_> {
         self.copied = Some(node);
     }
 
-    pub(super) async fn restore_folder(&mut self, seed: &mut Seed) {
+    pub(crate) async fn restore_folder(&mut self, seed: &mut Seed) {
         let node = self.copied.expect("a folder was copied");
         let outage = self.outage(node, seed).await;
         let own = self.layout.own(node);

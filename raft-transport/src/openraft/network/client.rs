@@ -32,7 +32,7 @@ use crate::{
         log_limit::LogLimit,
         snapshot_file::SnapshotFile,
         store_id::StoreId,
-        with_store::WithStore,
+        with_store::{Ballot, WithStore},
     },
 };
 
@@ -182,7 +182,7 @@ where
         Ok(message)
     }
 
-    /// Requests a vote. If the data folder of this member is in doubt, the vote counts only if all voters agree.
+    /// Requests a vote. If the data folder of this member or of the voter is in doubt, the vote counts only if all voters agree.
     async fn ask_vote(
         &mut self,
         ask: Ask,
@@ -199,8 +199,16 @@ where
         let term = term::<C>(&request.vote);
         let answer = self.ask(ask, RPCTypes::Vote, term, request, option);
         let (answer, is_permitted) = join(answer, is_permitted).await;
-        let mut answer: VoteResponse<C> = answer?;
+        let ballot: Ballot<VoteResponse<C>> = answer?;
+        let mut answer = ballot.answer.message;
         answer.vote_granted &= is_permitted;
+        // The voter has asked the voters in its copy of the membership. That copy may lack some of them, or be empty.
+        if ballot.is_in_doubt
+            && answer.vote_granted
+            && let Some(folder) = &self.folder
+        {
+            answer.vote_granted = folder.all_agree(request).await;
+        }
         Ok(answer)
     }
 
