@@ -84,6 +84,9 @@
 //! The tests run on Linux (x86-64). macOS and Windows should work, but were not tested.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// Lints ignore the macros of `codegen` in all crates but this one. The macros cannot allow lints, because users may forbid them.
+#![allow(clippy::needless_pub_self)]
+#![cfg_attr(test, allow(dead_code, unused_imports, unreachable_pub))]
 
 extern crate self as blixard_rpc;
 
