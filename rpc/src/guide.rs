@@ -2,16 +2,16 @@
 //!
 //! | Chapter | Contents |
 //! |---|---|
-//! | 1. [declaring](crate::guide::declaring) | a trait, its implementation, and the generated types |
-//! | 2. [messages](crate::guide::messages) | structs, enums, and types of other crates |
-//! | 3. [connecting](crate::guide::connecting) | tickets, keys, restarts and relays |
-//! | 4. [streams](crate::guide::streams) | streams in both directions, and backpressure |
-//! | 5. [errors](crate::guide::errors) | statuses, typed errors, deadlines and retries |
-//! | 6. [middleware](crate::guide::middleware) | authorization, limits, metrics and traces |
-//! | 7. [grpc](crate::guide::grpc) | gRPC, browsers and other languages |
-//! | 8. [testing](crate::guide::testing) | tests without a network, and mocks |
-//! | 9. [upgrading](crate::guide::upgrading) | changes of a service while old peers are running |
-//! | 10. [migrating](crate::guide::migrating) | tables for users of tonic, tarpc and irpc |
+//! | 1. [declaring] | a trait, its implementation, and the generated types |
+//! | 2. [messages] | structs, enums, and types of other crates |
+//! | 3. [connecting] | tickets, keys, restarts and relays |
+//! | 4. [streams] | streams in both directions, and backpressure |
+//! | 5. [errors] | statuses, typed errors, deadlines and retries |
+//! | 6. [middleware] | authorization, limits, metrics and traces |
+//! | 7. [grpc] | gRPC, browsers and other languages |
+//! | 8. [testing] | tests without a network, and mocks |
+//! | 9. [upgrading] | changes of a service while old peers are running |
+//! | 10. [migrating] | tables for users of tonic, tarpc and irpc |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 

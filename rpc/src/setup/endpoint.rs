@@ -127,11 +127,11 @@ pub(super) async fn bind_when_free(
     reach: &Reach,
     sockets: Sockets,
 ) -> Result<EndpointHandle> {
-    for _ in 0..10 {
+    for pause_ms in [20, 100, 400] {
         if let Ok(endpoint) = bind(key.clone(), reach, sockets).await {
             return Ok(endpoint);
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
     }
     bind(key.clone(), reach, sockets).await
 }

@@ -54,7 +54,8 @@ fn create(path: &Path) -> io::Result<()> {
     let _ = fs::remove_file(draft);
     match created {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
+        Err(_) => {}
+        Ok(()) => tracing::info!(?path, "created a new secret key"),
     }
     #[cfg(unix)]
     File::open(path.with_file_name("."))?.sync_all()?;

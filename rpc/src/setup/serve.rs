@@ -165,7 +165,12 @@ impl Serve {
         let iroh = (self.iroh)(self.router.clone()).spawn(Endpoint::clone(&endpoint));
         #[cfg(feature = "grpc")]
         let grpc = grpc.map(|(listener, server)| server(self.router.clone()).spawn(listener));
-        tracing::info!(sockets = ?endpoint.bound_sockets(), "serving");
+        tracing::info!(udp = ?endpoint.bound_sockets(), "serving iroh");
+        #[cfg(feature = "grpc")]
+        let grpc_addr = grpc
+            .as_ref()
+            .and_then(grpc::GrpcHandle::local_addr)
+            .inspect(|tcp| tracing::info!(?tcp, "serving gRPC"));
         let stop = CancellationToken::new();
         Ok(Serving {
             endpoint: Endpoint::clone(&endpoint),
@@ -175,10 +180,11 @@ impl Serve {
                 pool: Pool::new(IrohConnector::with_handle(endpoint.clone())),
             },
             #[cfg(feature = "grpc")]
-            grpc_addr: grpc.as_ref().and_then(grpc::GrpcHandle::local_addr),
+            grpc_addr,
             stop: stop.clone(),
             task: tokio::spawn(async move {
                 stop.cancelled().await;
+                tracing::info!(grace = ?self.grace, "shutting down; waiting for calls in flight");
                 let grpc = async {
                     #[cfg(feature = "grpc")]
                     if let Some(grpc) = grpc {
@@ -319,7 +325,7 @@ fn resolve(address: &str) -> Result<SocketAddr> {
         .and_then(|all| all.min_by_key(SocketAddr::is_ipv6))
         .ok_or_else(|| {
             Status::invalid_argument(format!(
-                "{address:?} is not an address with a port, such as 0.0.0.0:4919"
+                "{address:?} is not an address with a port, such as 127.0.0.1:50051"
             ))
         })
 }

@@ -24,7 +24,7 @@ use crate::proto::{
 /// Sends any serde type as JSON text, which every language can read. In the `.proto` file, the value is a `string`.
 ///
 /// The wrapper can be an argument, a result, the item of a stream, or a field. The attributes of serde determine which versions of `T` are
-/// compatible. A missing field is read as `null`.
+/// compatible. A missing field is read as `null`. JSON has no NaN and no infinity: they are written as `null`.
 ///
 /// The value counts towards the [limits](mod@crate::message#limits) of its message. Memory that a type allocates without reading from
 /// the deserializer is not counted. This includes the second pass of `#[serde(flatten)]`, `#[serde(tag)]` and `#[serde(untagged)]`.

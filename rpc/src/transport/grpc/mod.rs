@@ -70,7 +70,7 @@ mod tls;
 
 #[cfg(feature = "grpc-web")]
 pub use self::server::Origins;
-#[cfg(feature = "config")]
+#[cfg(any(feature = "config", feature = "iroh"))]
 pub(crate) use self::server::bind;
 #[cfg(feature = "grpc-tls")]
 pub use self::tls::{ClientTls, ServerTls, key_link};

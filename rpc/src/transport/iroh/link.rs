@@ -253,6 +253,9 @@ fn broken(error: ConnectionError) -> Broken {
             close.error_code.into_inner(),
             String::from_utf8_lossy(&close.reason).into_owned(),
         ),
+        ConnectionError::LocallyClosed => Broken::Lost(
+            "this side closed it, usually because the peer stopped answering".to_owned(),
+        ),
         error => Broken::Lost(error.to_string()),
     }
 }

@@ -16,7 +16,7 @@ mod tower;
 #[cfg(feature = "grpc-web")]
 mod web;
 
-#[cfg(feature = "config")]
+#[cfg(any(feature = "config", feature = "iroh"))]
 pub(crate) use self::listener::bind;
 #[cfg(feature = "grpc-web")]
 pub use self::web::Origins;
