@@ -126,7 +126,7 @@ const _: () = {
             }
         }
     }
-    ::blixard_rpc::__client!(pub (crate) AttributesClient);
+    ::blixard_rpc::__client!(pub (crate) AttributesClient, connect);
     impl<__C: __rpc::Dispatch + __rpc::Clone> Attributes for AttributesClient<__C> {
         fn settings(
             &self,

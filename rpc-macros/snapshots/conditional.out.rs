@@ -82,7 +82,7 @@ const _: () = {
             }
         }
     }
-    ::blixard_rpc::__client!(ConditionalClient);
+    ::blixard_rpc::__client!(ConditionalClient, connect);
     impl<__C: __rpc::Dispatch + __rpc::Clone> Conditional for ConditionalClient<__C> {
         fn first(&self) -> impl __rpc::Future<Output = Result<()>> + __rpc::Send {
             self.0.unary(&__METHODS[0], ())

@@ -33,7 +33,7 @@ const _: () = {
             }
         }
     }
-    ::blixard_rpc::__client!(pub EmptyClient);
+    ::blixard_rpc::__client!(pub EmptyClient, connect);
     impl<__C: __rpc::Dispatch + __rpc::Clone> Empty for EmptyClient<__C> {}
     ::blixard_rpc::__shared!(Empty {});
 };

@@ -176,8 +176,7 @@ pub struct OrderV1 {
     pub price: u32,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for OrderV1);
-    ::blixard_rpc::__serde!(Deserialize for OrderV1);
+    ::blixard_rpc::__serde!(OrderV1);
 };
 #[allow(deprecated)]
 const _: () = {
@@ -285,8 +284,7 @@ pub enum State {
 }
 #[allow(deprecated)]
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for State);
-    ::blixard_rpc::__serde!(Deserialize for State);
+    ::blixard_rpc::__serde!(State);
 };
 #[allow(deprecated)]
 const _: () = {
@@ -500,6 +498,5 @@ enum Event {
     Lost,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for Event);
-    ::blixard_rpc::__serde!(Deserialize for Event);
+    ::blixard_rpc::__serde!(Event);
 };

@@ -106,7 +106,7 @@ const _: () = {
             }
         }
     }
-    ::blixard_rpc::__client!(pub GreeterClient);
+    ::blixard_rpc::__client!(pub GreeterClient, connect);
     impl<__C: __rpc::Dispatch + __rpc::Clone> Greeter for GreeterClient<__C> {
         fn greet(
             &self,

@@ -230,8 +230,7 @@ pub struct Greeting {
     old: Option<pb::Old>,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for Greeting);
-    ::blixard_rpc::__serde!(Deserialize for Greeting);
+    ::blixard_rpc::__serde!(Greeting);
 };
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
@@ -333,8 +332,7 @@ enum Color {
     Other(i32),
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for Color);
-    ::blixard_rpc::__serde!(Deserialize for Color);
+    ::blixard_rpc::__serde!(Color);
 };
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
@@ -640,8 +638,7 @@ enum Event {
     Unknown,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for Event);
-    ::blixard_rpc::__serde!(Deserialize for Event);
+    ::blixard_rpc::__serde!(Event);
 };
 ::blixard_rpc::__newtype!(Key, String);
 #[derive(::blixard_rpc::Message)]
@@ -650,8 +647,7 @@ const _: () = {
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key(pub String);
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for Key);
-    ::blixard_rpc::__serde!(Deserialize for Key);
+    ::blixard_rpc::__serde!(Key);
     impl ::blixard_rpc::codegen::Key for Key {}
 };
 ::blixard_rpc::__field!(Keys, Vec < Key >);
@@ -659,6 +655,5 @@ const _: () = {
 #[message_runtime(crate = ::blixard_rpc)]
 struct Keys(Vec<Key>);
 const _: () = {
-    ::blixard_rpc::__serde!(Serialize for Keys);
-    ::blixard_rpc::__serde!(Deserialize for Keys);
+    ::blixard_rpc::__serde!(Keys);
 };

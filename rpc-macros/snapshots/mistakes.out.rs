@@ -27,7 +27,7 @@ const _: () = {
             ::core::unreachable!()
         }
     }
-    ::blixard_rpc::__client!(pub MistakesClient);
+    ::blixard_rpc::__client!(pub MistakesClient, connect);
     impl<__T: Mistakes> __rpc::Service<__T> for __Mistakes::MistakesService {
         const NAME: &'static str = "";
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
