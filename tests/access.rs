@@ -21,8 +21,8 @@ use blixard_services::{
     health::{HealthService, Reporter},
     raft::RaftService,
     vm::{
-        Change, HealthCheck, PortForward, Probe, Qemu, QemuConfig, Vm, VmEvent, VmHost, VmState,
-        Vms, VmsClient, VmsService,
+        Accelerator, Change, HealthCheck, PortForward, Probe, Qemu, QemuConfig, Vm, VmEvent,
+        VmHost, VmState, Vms, VmsClient, VmsService,
     },
 };
 use blixard_tests::{
@@ -118,7 +118,10 @@ impl Node {
         fs::create_dir(folder.path().join("images")).unwrap();
         let guest = root().join("services/guest/nano.elf");
         fs::copy(guest, folder.path().join("images/nano.elf")).unwrap();
-        let qemu = Qemu::open(QemuConfig::new(folder.path())).unwrap();
+        let mut config = QemuConfig::new(folder.path());
+        // Where KVM exists but does not work, the detection takes longer than these tests wait.
+        config.accelerator = Accelerator::Tcg;
+        let qemu = Qemu::open(config).unwrap();
         let host = VmHost::open(folder.path(), qemu).await.unwrap();
         let (health, uploads) = (Reporter::new(), Arc::new(Semaphore::new(0)));
         let router = Router::new()
