@@ -81,7 +81,7 @@
 //!
 //! # Platforms
 //!
-//! The tests run on Linux (x86-64). macOS and Windows should work, but were not tested.
+//! The tests run on Linux (x86-64). The crate passes `cargo check` for Windows. macOS should work, but was not tested.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Lints ignore the macros of `codegen` in all crates but this one. The macros cannot allow lints, because users may forbid them.

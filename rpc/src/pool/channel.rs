@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     fmt,
+    panic::{RefUnwindSafe, UnwindSafe},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
@@ -239,6 +240,10 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
         self.target.codec(service)
     }
 }
+
+// The release had these auto traits. The boxed function in the target only calls the pool, whose state is behind locks.
+impl<C: Connect<Peer: RefUnwindSafe> + RefUnwindSafe> UnwindSafe for PooledChannel<C> {}
+impl<C: Connect<Peer: RefUnwindSafe> + RefUnwindSafe> RefUnwindSafe for PooledChannel<C> {}
 
 impl<C: Connect> Clone for PooledChannel<C> {
     fn clone(&self) -> Self {

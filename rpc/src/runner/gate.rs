@@ -31,6 +31,10 @@ pub struct Gate {
     router: Option<Router>,
 }
 
+// The release had these auto traits. The gate only reads the router that it has contained since.
+impl std::panic::UnwindSafe for Gate {}
+impl std::panic::RefUnwindSafe for Gate {}
+
 impl Gate {
     /// Creates a gate that enforces `migration` on calls that arrive over `transport`.
     #[must_use]
