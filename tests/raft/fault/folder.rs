@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use blixard_raft_cluster::show::elected;
+use blixard_raft_cluster::{node::ELECTION_TIMEOUT, show::elected};
 use blixard_tests::seed::Seed;
 use tokio::time::timeout;
 
@@ -155,5 +155,5 @@ impl Cluster<'_> {
 
 const COPY: &str = "copy";
 const ASIDE: &str = "aside";
-/// Longer than an election takes.
-const ELECTION: Duration = Duration::from_millis(1_500);
+/// Longer than an election takes, also in debug builds.
+const ELECTION: Duration = ELECTION_TIMEOUT.saturating_mul(10);
