@@ -60,7 +60,8 @@
 //! | [`observe`] | metrics in the Prometheus text format, and the propagation of traces |
 //! | [`method`] | descriptors of services and methods, and the `.proto` text of a service |
 //! | [`dispatch`] | the traits [`Dispatch`], [`Layer`] and [`Connect`], for new transports and middleware |
-//! | `reflection` | gRPC server reflection |
+//! | [`reflection`] | describes services to tools, on every transport |
+//! | `transcode` | converts between encoded messages and proto3 JSON |
 //! | `testing` | a conformance suite and fault injection for transports |
 //!
 //! # Cargo features
@@ -72,12 +73,12 @@
 //! | `grpc-tls` | TLS and mutual TLS for gRPC servers and clients |
 //! | `grpc-compression` | gzip and zstd for gRPC messages |
 //! | `grpc-web` | gRPC-Web, for calls from browsers |
-//! | `grpc-reflection` | the module `reflection` |
+//! | `grpc-connect` | the Connect protocol, for calls with JSON from curl and browsers |
 //! | `chrono`, `jiff` | times of these crates in messages |
 //! | `config` | configuration of a [`runner`] from a TOML file and environment variables |
 //! | `json` | `Json<T>`, which sends any serde type |
 //! | `opentelemetry`, `opentelemetry-0-32`, `opentelemetry-0-33` | [distributed traces](middleware::Trace#opentelemetry), for the versions 0.31, 0.32 and 0.33 |
-//! | `testing` | the module `testing` |
+//! | `testing`, `transcode` | the modules with these names |
 //!
 //! # Platforms
 //!
@@ -115,7 +116,6 @@ pub mod observe;
 pub mod pool;
 #[cfg_attr(doc, doc(hidden))]
 pub mod proto;
-#[cfg(feature = "grpc-reflection")]
 pub mod reflection;
 pub mod runner;
 pub mod server;
@@ -123,6 +123,8 @@ pub mod setup;
 pub mod status;
 #[cfg(feature = "testing")]
 pub mod testing;
+#[cfg(feature = "transcode")]
+pub mod transcode;
 pub mod transport;
 #[cfg_attr(doc, doc(hidden))]
 pub mod wire;
@@ -137,6 +139,7 @@ mod key_file;
 )]
 mod quota;
 mod random;
+mod relay;
 mod retry;
 
 #[cfg(test)]
@@ -161,6 +164,7 @@ pub use pool::{Pool, PoolConfig, PooledChannel};
 pub use proto::Json;
 #[doc(inline)]
 pub use proto::Postcard;
+pub use relay::Relay;
 pub use server::Router;
 pub use setup::{ConnectClient, connect};
 #[cfg(feature = "iroh")]

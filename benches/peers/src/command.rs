@@ -7,7 +7,7 @@ use crate::{
     all::{self, Plan},
     link,
     one::{Entry, STACKS, one},
-    plot,
+    plot, relay,
     report::Report,
     table,
     work::{WORKS, Work},
@@ -18,6 +18,8 @@ peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
           [--json FILE [--more]]
     runs all stacks, which take turns in each round. PART is a prefix of `WORK STACK` or of `STACK`. FILE stores the results: a later run
     replaces the results that it repeats, or adds its rounds with --more
+peers relay [--rounds N] [--time MS]
+    measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
 peers table FILE
     prints the tables of an earlier run
 peers plot FILE PICTURE
@@ -36,6 +38,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
         "all" => all::all(&plan(args)?),
         // Internal command, which `link` runs in a network namespace.
         "carry" => link::carry(&args.collect::<Vec<_>>()),
+        "relay" => relay::run(&plan(args)?),
         "table" => {
             let file = args.next().ok_or(USAGE)?;
             print!("{}", table::tables(&Report::read(file.as_ref())?));

@@ -6,6 +6,9 @@ use bytes::Bytes;
 
 /// Payload of a small call in each direction, and of an item in a stream, in bytes.
 pub(crate) const SMALL_BYTES: usize = 64;
+/// Payload of an item in a long transfer, in bytes.
+pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
+
 /// Payload of a large call in one direction, in bytes.
 pub(crate) const LARGE_BYTES: usize = 1024 * 1024;
 /// Payload of a huge call in one direction: the message limit of blixard-rpc (10 MiB) minus room for the envelope.

@@ -13,6 +13,7 @@ mod net;
 mod one;
 mod plot;
 mod raw;
+mod relay;
 mod report;
 mod sample;
 mod stack;

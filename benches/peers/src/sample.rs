@@ -127,20 +127,21 @@ fn process_cpu() -> Duration {
 
 /// Returns the current memory usage of the process in bytes.
 pub(crate) fn resident_bytes() -> Outcome<f64> {
-    status_bytes("VmRSS:")
+    status_bytes("self", "VmRSS:")
 }
 
 /// Returns the peak memory usage of the process in bytes.
 pub(crate) fn peak_bytes() -> Outcome<f64> {
-    status_bytes("VmHWM:")
+    status_bytes("self", "VmHWM:")
 }
 
-fn status_bytes(field: &str) -> Outcome<f64> {
-    let status = fs::read_to_string("/proc/self/status")?;
+/// Returns a memory value of a process, which is `self` or a process id.
+pub(crate) fn status_bytes(process: &str, field: &str) -> Outcome<f64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.and_then(|line| line.split_whitespace().next());
     let kib: f64 = kib
-        .ok_or("/proc/self/status does not contain this memory value")?
+        .ok_or("the status of the process does not contain this memory value")?
         .parse()?;
     Ok(kib * 1024.0)
 }

@@ -7,10 +7,14 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::{Context, Method, Request};
-use crate::status::{Result, Status};
+use super::{Batch, Body, BodyStream, Context, Method, Request};
+use crate::{
+    metadata::Metadata,
+    status::{Result, Status},
+};
 
 /// Condition that ends a call early: its deadline, or the end of the call on whose behalf it was made.
 ///
@@ -97,6 +101,15 @@ impl Expiry {
         match &mut self.0 {
             None => Poll::Pending,
             Some(ends) => ends.poll(cx),
+        }
+    }
+
+    /// Returns a body that ends when the call expires.
+    pub(crate) fn limit(self, body: Body) -> Body {
+        if body.is_stream() && !self.is_never() {
+            Body::stream(Expiring { body, expiry: self })
+        } else {
+            body
         }
     }
 
@@ -222,6 +235,42 @@ impl fmt::Debug for Expiry {
             .field("side", &ends.side)
             .field("deadline", &ends.deadline)
             .finish_non_exhaustive()
+    }
+}
+
+struct Expiring {
+    body: Body,
+    expiry: Expiry,
+}
+
+impl Expiring {
+    fn poll<T>(
+        &mut self,
+        cx: &mut TaskContext<'_>,
+        poll: impl FnOnce(&mut Body, &mut TaskContext<'_>) -> Poll<Option<Result<T>>>,
+    ) -> Poll<Option<Result<T>>> {
+        let Self { body, expiry } = self;
+        if let Some(status) = expiry.check() {
+            return Poll::Ready(Some(Err(status)));
+        }
+        match poll(body, cx) {
+            Poll::Pending => expiry.poll(cx).map(|status| Some(Err(status))),
+            ready @ Poll::Ready(_) => ready,
+        }
+    }
+}
+
+impl BodyStream for Expiring {
+    fn poll_message(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes>>> {
+        self.get_mut().poll(cx, Body::poll_next)
+    }
+
+    fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
+        self.get_mut().poll(cx, Body::poll_batch)
+    }
+
+    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
+        self.body.take_trailers()
     }
 }
 

@@ -29,10 +29,12 @@ pub(crate) use kept::Kept;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
+#[cfg(feature = "grpc")]
+pub(crate) use payload::Wish;
+#[cfg(any(feature = "grpc", feature = "transcode"))]
+pub(crate) use payload::check_size;
 pub use payload::{Batch, Body, BodyStream, Sender, Streaming};
 pub(crate) use payload::{Coding, Compression, Encoded, check_metadata};
-#[cfg(feature = "grpc")]
-pub(crate) use payload::{Wish, check_size};
 pub use peer::Peer;
 pub(crate) use recall::{Recall, unless_recalled};
 pub use replay::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};

@@ -45,7 +45,11 @@ impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Memory => f.write_str("memory"),
-            Self::Key(key) => key.iter().try_for_each(|byte| write!(f, "{byte:02x}")),
+            Self::Key(key) => key
+                .as_chunks()
+                .0
+                .iter()
+                .try_for_each(|half| write!(f, "{:032x}", u128::from_be_bytes(*half))),
             Self::Certificate(certificate) => certificate.fmt(f),
             Self::Address(address) => address.fmt(f),
             Self::Unknown => f.write_str("unknown"),

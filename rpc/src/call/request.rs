@@ -80,12 +80,29 @@ impl Request {
     /// Creates a request with the default priority of the method, without metadata and without a deadline.
     #[must_use]
     pub const fn new(method: &'static MethodDescriptor, codec: Codec, body: Body) -> Self {
+        Self::of(Method::Known(method), codec, method.priority, body)
+    }
+
+    /// Creates a request for a method that is known only by its path, such as `/demo.v1.Greeter/Greet`. The messages are protobuf.
+    ///
+    /// Send the request through a [`Relay`](crate::Relay), which enforces its deadline.
+    #[must_use]
+    pub fn by_path(path: impl Into<Arc<str>>, body: Body) -> Self {
+        Self::of(
+            Method::Path(path.into()),
+            Codec::Protobuf,
+            Priority::Normal,
+            body,
+        )
+    }
+
+    const fn of(method: Method, codec: Codec, priority: Priority, body: Body) -> Self {
         Self {
-            method: Method::Known(method),
+            method,
             codec,
             metadata: Metadata::new(),
             deadline: None,
-            priority: method.priority,
+            priority,
             peer: Peer::Memory,
             body,
             recall: None,

@@ -1,19 +1,13 @@
 //! [`Deadline`]: sets a default and a maximum deadline.
 
-use std::{
-    pin::{Pin, pin},
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{pin::pin, time::Duration};
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::layer::as_inner;
 use crate::{
-    call::{Batch, Body, BodyStream, Expiry, Request, Response, Side},
+    call::{Expiry, Request, Response, Side},
     dispatch::{Dispatch, Layer},
-    metadata::Metadata,
     status::Result,
 };
 
@@ -97,50 +91,9 @@ impl<D: Dispatch> Dispatch for Deadlined<D> {
         request.deadline = deadline;
         let mut expiry = Expiry::new(request.method.clone(), Side::Client, deadline, None)?;
         let mut response = expiry.run(pin!(self.inner.dispatch(request))).await?;
-        if response.body.is_stream() {
-            response.body = Body::stream(Expiring {
-                body: response.body,
-                expiry,
-            });
-        }
+        response.body = expiry.limit(response.body);
         Ok(response)
     }
 
     as_inner!();
-}
-
-struct Expiring {
-    body: Body,
-    expiry: Expiry,
-}
-
-impl Expiring {
-    fn poll<T>(
-        &mut self,
-        cx: &mut Context<'_>,
-        poll: impl FnOnce(&mut Body, &mut Context<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        let Self { body, expiry } = self;
-        if let Some(status) = expiry.check() {
-            return Poll::Ready(Some(Err(status)));
-        }
-        match poll(body, cx) {
-            Poll::Pending => expiry.poll(cx).map(|status| Some(Err(status))),
-            ready @ Poll::Ready(_) => ready,
-        }
-    }
-}
-
-impl BodyStream for Expiring {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut().poll(cx, Body::poll_next)
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.get_mut().poll(cx, Body::poll_batch)
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
-    }
 }

@@ -11,8 +11,10 @@ mod answers;
     reason = "lints see generated code only in this crate"
 )]
 mod api;
+mod client;
 mod files;
 mod messages;
 mod router;
 
 pub use answers::{MAX_ANSWER_BYTES, MAX_QUESTION_BYTES};
+pub use client::{MAX_SCHEMA_BYTES, MAX_SCHEMA_FILES, ReflectionClient};

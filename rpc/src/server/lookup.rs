@@ -6,6 +6,7 @@ use crate::{
     codec::Codec,
     method::{MethodDescriptor, ServiceDescriptor},
     status::{Result, Status},
+    wire::limits::MAX_PATH_BYTES,
 };
 
 /// Returns the method of `service` that a request addresses.
@@ -45,6 +46,24 @@ pub(super) fn method_at(
 pub(super) fn service_of(path: &str) -> Option<&str> {
     let (service, _) = path.strip_prefix('/')?.split_once('/')?;
     Some(service)
+}
+
+/// Returns whether a path consists of two names and fits into a request on every transport.
+///
+/// Only such paths are forwarded. Another server may resolve `..`, `%2f` or a query, and so run a method that the layers have not permitted.
+pub(super) fn is_plain(path: &str) -> bool {
+    let is_name = |name: &str| {
+        !name.is_empty()
+            && !name.starts_with('.')
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    };
+    let names = path
+        .strip_prefix('/')
+        .and_then(|names| names.split_once('/'));
+    path.len() <= MAX_PATH_BYTES
+        && names.is_some_and(|(service, method)| is_name(service) && is_name(method))
 }
 
 /// Returns whether calls between the two versions of a service can be encoded in postcard.

@@ -3,7 +3,7 @@
 use std::{fmt, future::ready, sync::Arc};
 
 use super::{
-    lookup::{method_at, no_such_service, not_a_path, resolve, service_of},
+    lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
 use crate::{
@@ -71,7 +71,28 @@ impl Router {
                 dispatch: Channel::new(dispatch),
             },
         );
-        self.services = Services::new(entries);
+        self.services.set(entries);
+        self.rebuild()
+    }
+
+    /// Passes the calls of all services that the router does not have to `dispatch`, such as a [`Relay`](crate::Relay). The layers of the
+    /// router receive these calls too.
+    #[must_use]
+    pub fn fallback(mut self, dispatch: impl Dispatch) -> Self {
+        self.services.fallback = Some(Channel::new(dispatch));
+        self.rebuild()
+    }
+
+    #[cfg(any(feature = "iroh", feature = "grpc-connect"))]
+    pub(crate) const fn has_fallback(&self) -> bool {
+        self.services.fallback.is_some()
+    }
+
+    /// Removes the service with this descriptor, if the router has it.
+    pub(crate) fn without(mut self, service: &'static ServiceDescriptor) -> Self {
+        let mut entries = self.services.entries.to_vec();
+        entries.retain(|entry| !std::ptr::eq(entry.descriptor, service));
+        self.services.set(entries);
         self.rebuild()
     }
 
@@ -194,6 +215,7 @@ struct Services {
     /// The addresses of the descriptors, ordered, each with the index of its entry. A call that refers to its method by descriptor is
     /// routed without comparing names.
     addresses: Arc<[(usize, usize)]>,
+    fallback: Option<Channel>,
 }
 
 #[derive(Clone)]
@@ -203,17 +225,15 @@ struct Entry {
 }
 
 impl Services {
-    fn new(entries: Vec<Entry>) -> Self {
+    fn set(&mut self, entries: Vec<Entry>) {
         let mut addresses: Vec<_> = entries
             .iter()
             .enumerate()
             .map(|(place, entry)| (address(entry.descriptor), place))
             .collect();
         addresses.sort_unstable();
-        Self {
-            entries: entries.into(),
-            addresses: addresses.into(),
-        }
+        self.entries = entries.into();
+        self.addresses = addresses.into();
     }
 
     /// Returns the entry whose descriptor is identical to `service`.
@@ -248,8 +268,19 @@ impl Services {
         Ok((entry, method))
     }
 
+    /// Returns the fallback if no entry has the service of the request.
+    #[inline]
+    fn fallback_for(&self, request: &Request) -> Option<&Channel> {
+        let fallback = self.fallback.as_ref()?;
+        let path = request.method.path();
+        (is_plain(path) && self.find(service_of(path)?).is_err()).then_some(fallback)
+    }
+
     /// Returns the channel of the service, and resolves the method of the request.
     fn route(&self, request: &mut Request) -> Result<&Channel> {
+        if let Some(fallback) = self.fallback_for(request) {
+            return Ok(fallback);
+        }
         let (entry, method) = self.lookup(request)?;
         request.resolve_to(method);
         Ok(&entry.dispatch)

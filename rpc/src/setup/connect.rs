@@ -23,7 +23,7 @@ use crate::{
 /// |---|---|---|
 /// | a ticket, `endpoint..` | iroh, to the addresses and the relay in the ticket | `iroh` |
 /// | a key, 64 hexadecimal digits | iroh, after a lookup at the public service of n0 | `iroh` |
-/// | `http://host:port` | gRPC | `grpc` |
+/// | `http://host:port`, `unix:path` | gRPC | `grpc` |
 /// | `https://host:port` | gRPC with TLS, which trusts the root certificates of the system | `grpc-tls` |
 ///
 /// Each call of this function opens sockets of its own. Connect once, and clone the channel for all clients of the same server.
@@ -133,11 +133,16 @@ impl<T> Connecting<T> {
             .target
             .split_once("://")
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
-        match scheme.as_deref() {
+        match scheme
+            .as_deref()
+            .or_else(|| self.target.starts_with("unix:").then_some("unix"))
+        {
             #[cfg(not(feature = "grpc-tls"))]
             Some("https") => Err(needs_feature("an https address", "grpc-tls")),
             #[cfg(not(feature = "grpc"))]
             Some("http") => Err(needs_feature("an http address", "grpc")),
+            #[cfg(not(feature = "grpc"))]
+            Some("unix") => Err(needs_feature("a Unix socket", "grpc")),
             #[cfg(feature = "grpc")]
             Some(_) => self.over_grpc(self.target.parse()?).await,
             #[cfg(feature = "iroh")]

@@ -8,7 +8,7 @@ use std::{
 
 use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayMode, RelayUrl, SecretKey,
-    endpoint::{BindOpts, presets},
+    endpoint::{BindOpts, Builder, presets},
 };
 
 use super::key::load_or_create_key;
@@ -35,7 +35,8 @@ pub enum Reach {
 
 impl Reach {
     /// Returns what a client needs to reach `peer`.
-    pub(super) fn of(peer: &EndpointAddr) -> Self {
+    #[must_use]
+    pub fn of(peer: &EndpointAddr) -> Self {
         let relays: Vec<RelayUrl> = peer.relay_urls().cloned().collect();
         let public = RelayMode::Default.relay_map();
         // A server may choose another public relay after a restart. The lookup then finds it.
@@ -46,6 +47,19 @@ impl Reach {
         } else {
             Self::Relays(relays)
         }
+    }
+
+    /// Returns the builder of an endpoint with this reach and with the QUIC settings for calls.
+    #[must_use]
+    pub fn endpoint(&self) -> Builder {
+        let builder = match self {
+            Self::Direct => Endpoint::builder(presets::Minimal),
+            Self::Internet => Endpoint::builder(presets::N0),
+            Self::Relays(relays) => {
+                Endpoint::builder(presets::Minimal).relay_mode(RelayMode::custom(relays.clone()))
+            }
+        };
+        builder.transport_config(transport_config())
     }
 }
 
@@ -91,17 +105,7 @@ pub(super) async fn bind(
     reach: &Reach,
     sockets: Sockets,
 ) -> Result<EndpointHandle> {
-    let builder = match reach {
-        Reach::Direct => Endpoint::builder(presets::Minimal),
-        Reach::Internet => Endpoint::builder(presets::N0),
-        Reach::Relays(relays) => {
-            Endpoint::builder(presets::Minimal).relay_mode(RelayMode::custom(relays.clone()))
-        }
-    };
-    let builder = builder
-        .secret_key(key)
-        .transport_config(transport_config())
-        .clear_ip_transports();
+    let builder = reach.endpoint().secret_key(key).clear_ip_transports();
     let (builder, address) = match sockets {
         Sockets::Address(address) => (Ok(builder), address),
         Sockets::Port(port) => {

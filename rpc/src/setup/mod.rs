@@ -17,3 +17,5 @@ pub use endpoint::{RELAY_TIMEOUT, Reach};
 pub use key::load_or_create_key;
 #[cfg(feature = "iroh")]
 pub use serve::{Serve, Serving, serve};
+#[cfg(feature = "iroh")]
+pub use signal::Signals;

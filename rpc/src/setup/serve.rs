@@ -39,6 +39,9 @@ use crate::{
 ///
 /// Every client that has the ticket can call. Add [`Authorize`](crate::middleware::Authorize) to the router to restrict the callers.
 ///
+/// The server also offers [reflection](Router::reflection), so that `blixard list` and `blixard call` work with its ticket. The layers of the
+/// router apply to reflection too. A router with a [`fallback`](Router::fallback) leaves reflection to the fallback.
+///
 /// # Errors
 /// The future returns the errors of [`Serve::spawn`].
 ///
@@ -55,6 +58,7 @@ pub fn serve(services: impl Into<Router>) -> Serve {
         reach: Reach::Direct,
         address: None,
         grace: SHUTDOWN_GRACE,
+        has_reflection: true,
         iroh: Box::new(IrohServer::new),
         #[cfg(feature = "grpc")]
         grpc: None,
@@ -69,6 +73,7 @@ pub struct Serve {
     reach: Reach,
     address: Option<String>,
     grace: Duration,
+    has_reflection: bool,
     iroh: Create<IrohServer>,
     #[cfg(feature = "grpc")]
     grpc: Option<(String, Create<GrpcServer>)>,
@@ -110,6 +115,12 @@ impl Serve {
         self
     }
 
+    /// Adds no reflection. Tools then need the `.proto` files of the services.
+    pub fn without_reflection(mut self) -> Self {
+        self.has_reflection = false;
+        self
+    }
+
     /// Creates the iroh server with `server`, which can set limits and add other protocols.
     pub fn iroh_with(mut self, server: impl FnOnce(Router) -> IrohServer + Send + 'static) -> Self {
         self.iroh = Box::new(server);
@@ -138,7 +149,14 @@ impl Serve {
     /// # Errors
     /// Fails if the key file cannot be used, if an address is malformed or in use, or if no relay answers within
     /// [`RELAY_TIMEOUT`](super::RELAY_TIMEOUT).
-    pub async fn spawn(self) -> Result<Serving> {
+    pub async fn spawn(mut self) -> Result<Serving> {
+        if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
+            match self.router.clone().reflection() {
+                Ok(router) => self.router = router,
+                // Generated clients can call the services nevertheless.
+                Err(error) => tracing::warn!(%error, "serving without reflection"),
+            }
+        }
         let key = self.identity.key()?;
         let sockets = match (&self.address, &self.identity) {
             (Some(address), _) => Sockets::Address(resolve(address)?),

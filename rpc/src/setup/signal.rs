@@ -9,13 +9,19 @@ use tokio::signal::windows::{CtrlC, CtrlShutdown, ctrl_c, ctrl_shutdown};
 
 /// Receives Ctrl-C and the signal of a service manager.
 #[cfg(unix)]
-pub(super) struct Signals(Signal, Signal);
+#[derive(Debug)]
+pub struct Signals(Signal, Signal);
+/// Receives Ctrl-C and the shutdown of the system.
 #[cfg(windows)]
-pub(super) struct Signals(CtrlC, CtrlShutdown);
+#[derive(Debug)]
+pub struct Signals(CtrlC, CtrlShutdown);
 
 impl Signals {
     /// Installs the handlers. From now on, the signals no longer end the process.
-    pub(super) fn new() -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// Fails if the operating system refuses the handlers.
+    pub fn new() -> io::Result<Self> {
         #[cfg(unix)]
         return Ok(Self(
             signal(SignalKind::interrupt())?,
@@ -25,7 +31,8 @@ impl Signals {
         return Ok(Self(ctrl_c()?, ctrl_shutdown()?));
     }
 
-    pub(super) async fn next(&mut self) {
+    /// Waits for the next signal.
+    pub async fn next(&mut self) {
         tokio::select! {
             _ = self.0.recv() => {}
             _ = self.1.recv() => {}

@@ -461,9 +461,9 @@ async fn a_migration_applies_to_reflection() {
 }
 
 #[tokio::test]
-#[should_panic(expected = "named \"grpc.reflection.v1.ServerReflection\" already")]
-async fn adding_reflection_twice_panics() {
-    let _ = GrpcServer::new(router().reflection().unwrap()).reflection();
+async fn adding_reflection_again_replaces_it() {
+    let twice = router().reflection().unwrap().reflection().unwrap();
+    assert_eq!(twice.services().len(), router().services().len() + 2);
 }
 
 const _: () = assert!(MAX_ANSWER_BYTES < 4 << 20, "stock clients read 4 MiB");

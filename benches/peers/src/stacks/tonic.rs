@@ -20,7 +20,7 @@ use tonic::{
 use self::pb::{Count, Payload, bench_client::BenchClient, bench_server::BenchServer};
 use crate::{
     Outcome,
-    data::{self, HUGE_BYTES, SMALL_BYTES},
+    data::{self, CHUNK_BYTES, HUGE_BYTES, SMALL_BYTES},
     net::Net,
     stack::{Client, Stack},
     tls::{NAME, Secrets},
@@ -38,7 +38,7 @@ mod pb {
     tonic::include_proto!("bench.v1");
 }
 
-pub(crate) struct Tonic<const TLS: bool>(Endpoint);
+pub(crate) struct Tonic<const TLS: bool>(pub Endpoint);
 
 impl<const TLS: bool> Stack for Tonic<TLS> {
     type Client = TonicClient;
@@ -78,6 +78,7 @@ type Items = Pin<Box<dyn Stream<Item = Result<Payload, Status>> + Send>>;
 #[tonic::async_trait]
 impl pb::bench_server::Bench for Answers {
     type ItemsStream = Items;
+    type ChunksStream = Items;
     type PingPongStream = Items;
 
     async fn echo(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
@@ -97,6 +98,15 @@ impl pb::bench_server::Bench for Answers {
     async fn items(&self, request: Request<Count>) -> Result<Response<Items>, Status> {
         let items = items(request.into_inner().count).map(Ok);
         Ok(Response::new(Box::pin(items)))
+    }
+
+    async fn chunks(&self, request: Request<Count>) -> Result<Response<Items>, Status> {
+        let chunks = (0..request.into_inner().count).map(|_| {
+            Ok(Payload {
+                data: data::payload(CHUNK_BYTES),
+            })
+        });
+        Ok(Response::new(Box::pin(stream::iter(chunks))))
     }
 
     async fn collect(
@@ -121,6 +131,20 @@ impl pb::bench_server::Bench for Answers {
 /// Generated client. Its calls take `&mut self`, so it is cloned for each call, as its documentation recommends.
 #[derive(Clone)]
 pub(crate) struct TonicClient(BenchClient<Channel>);
+
+impl TonicClient {
+    /// Reads a stream of `count` chunks. Returns the number of bytes.
+    pub(crate) async fn chunks(&self, count: u64) -> Outcome<usize> {
+        let (mut chunks, mut bytes) = (
+            self.0.clone().chunks(Count { count }).await?.into_inner(),
+            0,
+        );
+        while let Some(chunk) = chunks.message().await? {
+            bytes += chunk.data.len();
+        }
+        Ok(bytes)
+    }
+}
 
 impl Client for TonicClient {
     async fn echo(&self, data: Bytes) -> Outcome<Bytes> {

@@ -12,7 +12,7 @@ pub use body::{Body, BodyStream};
 pub(crate) use compression::Compression;
 #[cfg(feature = "grpc")]
 pub(crate) use compression::Wish;
-#[cfg(feature = "grpc")]
+#[cfg(any(feature = "grpc", feature = "transcode"))]
 pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata};
 pub(crate) use encoded::Encoded;

@@ -25,7 +25,7 @@ use crate::{
     dispatch::{BoxFuture, Dispatch},
     link::{
         io::Link,
-        lane::{Put, Wake},
+        lane::{Outbox, Put, Wake},
         limits::{HEAD_ROOM_BYTES, check_size},
         stream::{FrameReader, Side, put_frame, wire_status},
     },
@@ -108,6 +108,8 @@ impl<L: Link> Future for Call<'_, L> {
                 }
                 Phase::OnLane(call, codec) => {
                     let (answer, codec) = (ready!(call.poll_answer(cx)), *codec);
+                    let cancel = matches!(answer, Answer::Stream(..))
+                        .then(|| CancelOnDrop(Arc::clone(&call.lane.outbox), call.id));
                     this.phase = Phase::Ready;
                     let permit = this.permit.take();
                     return Poll::Ready(match answer {
@@ -118,7 +120,7 @@ impl<L: Link> Future for Call<'_, L> {
                         Answer::Stream(reader, head) => {
                             let permit = permit.map(Permit::into_owned);
                             let connection = this.connection.clone();
-                            stream::response(connection, *reader, &head, codec, permit)
+                            stream::response(connection, *reader, &head, codec, (cancel, permit))
                         }
                         Answer::Failed(status) => Err(status),
                     });
@@ -317,9 +319,7 @@ impl<L: Link> Drop for LaneCall<'_, L> {
         if self.is_open {
             // Queue the cancellation before the slot is freed: a retired lane ends as soon as no call waits on it. If the server has
             // answered in the meantime, it ignores the cancellation, and the table drops the answer.
-            self.lane.outbox.put(Wake::Now, |out| {
-                put_frame(out, FrameType::Error, None, false, self.id, |_| {});
-            });
+            cancel(&self.lane.outbox, self.id);
             self.state.calls.abandon(self.index);
         }
         if self.listens
@@ -328,6 +328,21 @@ impl<L: Link> Drop for LaneCall<'_, L> {
             pump.wake_task();
         }
     }
+}
+
+/// Cancels a call whose response has its own stream. Release 0.1.0 notices a stopped stream only when it writes the next message.
+struct CancelOnDrop(Arc<Outbox>, RequestId);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        cancel(&self.0, self.1);
+    }
+}
+
+fn cancel(outbox: &Outbox, id: RequestId) {
+    outbox.put(Wake::Now, |out| {
+        put_frame(out, FrameType::Error, None, false, id, |_| {})
+    });
 }
 
 /// Returns the phase of a call that waits for `until`, unless its request is recalled.
@@ -373,13 +388,15 @@ fn check_request(request: &Request) -> Result<()> {
     }
 }
 
-/// Returns whether a call can share a lane: the method is known to be unary, and the request fits into one frame.
+/// Returns whether a call can share a lane: the method is not known to stream, and the request fits into one frame.
 fn fits_lane(request: &Request) -> bool {
-    let (Some(method), Some(message)) = (request.method.descriptor(), request.body.as_one()) else {
+    let Some(message) = request.body.as_one() else {
         return false;
     };
-    let head_bytes = method.path.len() + request.metadata.size_bytes() + HEAD_ROOM_BYTES;
-    method.shape == Shape::Unary && head_bytes + message.len() <= MAX_HEAD_BYTES
+    let head_bytes = request.method.path().len() + request.metadata.size_bytes() + HEAD_ROOM_BYTES;
+    let method = request.method.descriptor();
+    method.is_none_or(|method| method.shape == Shape::Unary)
+        && head_bytes + message.len() <= MAX_HEAD_BYTES
 }
 
 /// Appends the Request frame of a call on a lane.

@@ -113,6 +113,17 @@ impl<L: Link> Connection<L> {
         self.state().liveness.round_trip()
     }
 
+    /// Sends a Ping, and returns the time until the server answers it.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if the connection is closed, or if the server does not answer within [`LivenessConfig::timeout`].
+    pub async fn ping(&self) -> Result<Duration> {
+        tokio::select! {
+            round_trip = monitor::ping_once(&self.0.lanes) => round_trip,
+            status = self.closed() => Err(status),
+        }
+    }
+
     /// Returns whether the server's hello has arrived, which contains the fingerprints of its services.
     #[must_use]
     pub fn has_hello(&self) -> bool {

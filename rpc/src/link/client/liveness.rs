@@ -88,9 +88,9 @@ impl Liveness {
         }
     }
 
-    /// Records that a Ping with this number is about to be sent.
-    pub(super) fn on_ping(&self, number: u64) {
-        self.last_ping.store(number, Ordering::Relaxed);
+    /// Returns the number of a Ping that is about to be sent.
+    pub(super) fn next_ping(&self) -> u64 {
+        self.last_ping.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Handles a Pong. A Pong with the number of a future Ping is ignored, because it must not answer that Ping.

@@ -103,27 +103,34 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
 async fn ping<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
     let liveness = &state.liveness;
-    let mut pongs = liveness.pongs();
     let mut packets = state.link.packets();
     let mut last_loss = None;
-    for number in 1.. {
+    loop {
         liveness.wait_for_call(|| state.is_busy()).await;
         sleep(liveness.config.interval).await;
         if !state.is_busy() {
             continue;
         }
         spread_over_loss(lanes, &mut packets, &mut last_loss);
-        let sent = Instant::now();
-        liveness.on_ping(number);
-        if let Some(waited) = wait_for_pong(lanes, &mut pongs, number).await {
-            return Status::unavailable(format!(
-                "{} has not answered a ping for {waited:?}: it is down, frozen or cut off",
-                state.link.peer(),
-            ));
+        if let Err(status) = ping_once(lanes).await {
+            return status;
         }
-        liveness.set_round_trip(sent.elapsed());
     }
-    unreachable!("2^64 pings take longer than any machine lasts")
+}
+
+/// Sends a Ping, and returns the time until its Pong arrives.
+pub(super) async fn ping_once<L: Link>(lanes: &Lanes<L>) -> Result<Duration, Status> {
+    let liveness = &lanes.state.liveness;
+    let sent = Instant::now();
+    if let Some(waited) = wait_for_pong(lanes, &mut liveness.pongs(), liveness.next_ping()).await {
+        return Err(Status::unavailable(format!(
+            "{} has not answered a ping for {waited:?}: it is down, frozen or cut off",
+            lanes.state.link.peer(),
+        )));
+    }
+    let round_trip = sent.elapsed();
+    liveness.set_round_trip(round_trip);
+    Ok(round_trip)
 }
 
 /// Sends a Ping and waits for the Pong. Returns the time waited if the server has failed.

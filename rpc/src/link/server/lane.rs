@@ -1,19 +1,19 @@
 //! Serves a lane. Each handler is polled once immediately, and becomes a task only if it has to wait.
 
 use std::{
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{
     handler::{HandlerFuture, too_many_trailers},
     state::{ActiveCall, State},
-    stream::write_response,
+    stream::{sleep_past, write_response},
 };
 use crate::{
     call::{Body, Codec, Response},
@@ -191,6 +191,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let body = Body::one(Bytes::copy_from_slice(message));
         let request = self.state.request(head, codec, body)?;
+        let deadline = request.deadline;
         let mut call = HandlerFuture::new(&self.state.dispatch, request);
         // Many handlers never wait. A handler that waits becomes a task, which polls it again immediately and registers its own waker. A
         // wake-up before that poll can therefore be ignored.
@@ -203,7 +204,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 let (state, outbox) = (Arc::clone(&self.state), Arc::clone(&self.outbox));
                 self.spawn(
                     (id, active.serial()),
-                    send_large(state, outbox, active, large, codec, self.priority),
+                    send_large(state, outbox, active, large, codec, self.priority, deadline),
                 );
             }
             return Ok(());
@@ -234,7 +235,13 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             outbox.put(wake, |out| large = put_result(out, id, codec, result));
             match large {
                 None => drop(active),
-                Some(large) => send_large(state, outbox, active, large, codec, priority).await,
+                // Boxed, because most responses fit into a frame.
+                Some(large) => {
+                    Box::pin(send_large(
+                        state, outbox, active, large, codec, priority, deadline,
+                    ))
+                    .await
+                }
             }
         });
         Ok(())
@@ -317,7 +324,7 @@ fn size_bytes(response: &Response) -> usize {
     response.body.as_one().map_or(0, Bytes::len)
 }
 
-/// Sends a response that is too large for the lane on its own one-way stream.
+/// Sends a response that is too large for the lane, or that is a stream, on its own one-way stream.
 async fn send_large<L: Link, D: Dispatch>(
     state: Arc<State<L, D>>,
     outbox: Arc<Outbox>,
@@ -325,6 +332,7 @@ async fn send_large<L: Link, D: Dispatch>(
     response: Response,
     codec: Codec,
     priority: Priority,
+    deadline: Option<Instant>,
 ) {
     let stream = state.link.open_uni();
     let exceeded = match state
@@ -335,9 +343,15 @@ async fn send_large<L: Link, D: Dispatch>(
         Ok((Ok(mut send), _charge)) => {
             set_priority(&mut send, priority);
             let mut writer = CallWriter::new(send, active.id(), codec, state.budget.clone());
-            let delivered = writer.stopped();
-            if write_response(&mut writer, response).await {
-                return delivered.await;
+            // Resolves when the client cancels the call, or when it has acknowledged the complete response.
+            let mut stopped = pin!(writer.stopped());
+            tokio::select! {
+                biased;
+                is_written = write_response(&mut writer, response) => if is_written {
+                    return stopped.await;
+                },
+                () = &mut stopped => {}
+                () = sleep_past(deadline) => {}
             }
             writer.unsent_and_exceeded()
         }

@@ -101,7 +101,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
 }
 
 /// Sleeps until [`STATUS_TIMEOUT`] after the deadline, or forever without a deadline.
-async fn sleep_past(deadline: Option<Instant>) {
+pub(super) async fn sleep_past(deadline: Option<Instant>) {
     match deadline.and_then(|deadline| deadline.checked_add(STATUS_TIMEOUT)) {
         Some(end) => sleep_until(end).await,
         None => std::future::pending().await,

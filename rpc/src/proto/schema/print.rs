@@ -184,6 +184,8 @@ impl Printer<'_> {
             ""
         } else if field.label() == Label::Repeated {
             "repeated "
+        } else if field.label() == Label::Required {
+            "required "
         } else if field.proto3_optional() {
             "optional "
         } else {

@@ -130,13 +130,9 @@ impl IrohSettings {
     }
 }
 
-#[cfg(feature = "grpc-reflection")]
 fn with_reflection(router: Router) -> Result<Router, ConfigError> {
     let wrong = |why: String| ConfigError::one("", "reflection = true", why);
-    if router
-        .services()
-        .any(|service| service.name.starts_with("grpc.reflection."))
-    {
+    if router.has_reflection() {
         return Err(wrong(
             "the router has it already; leave the key out, or set it to false".to_owned(),
         ));
@@ -146,13 +142,7 @@ fn with_reflection(router: Router) -> Result<Router, ConfigError> {
         .map_err(|error| wrong(error.to_string()))
 }
 
-#[cfg(not(feature = "grpc-reflection"))]
-fn with_reflection(_: Router) -> Result<Router, ConfigError> {
-    Err(not_built("reflection = true", "grpc-reflection"))
-}
-
 #[cfg(not(all(
-    feature = "grpc-reflection",
     feature = "grpc-compression",
     feature = "grpc-tls",
     feature = "grpc-web"

@@ -22,7 +22,7 @@
 //! | Call a server | [`GrpcConnector`], alone or in a [`Pool`](crate::Pool) |
 //! | Call over tonic's `Channel`, with its load balancing or its layers | [`Grpc`] |
 //!
-//! The feature `grpc` enables this module. The features `grpc-tls`, `grpc-web`, `grpc-reflection` and `grpc-compression` extend it.
+//! The feature `grpc` enables this module. The features `grpc-tls`, `grpc-web`, `grpc-connect` and `grpc-compression` extend it.
 //!
 //! # Mapping to gRPC
 //!

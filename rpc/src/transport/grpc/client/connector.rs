@@ -156,6 +156,9 @@ impl GrpcConnector {
         self.refusals.note(&peer.without_address(), refusal);
         let because = match dialled {
             Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) if peer.socket.is_some() => {
+                format!("{error}; is the server running, and is the path right?").into()
+            }
             Ok(Err(error)) if error.to_string().contains("refused") => {
                 format!("{error}; is the server running, and is the port right?").into()
             }
@@ -188,6 +191,16 @@ impl GrpcConnector {
         if !peer.pins.is_empty() && !peer.is_tls() {
             return Err("a server proves its key (GrpcPeer::key) only with TLS; call it at an https address".into());
         }
+        #[cfg(unix)]
+        if let Some(path) = &peer.socket {
+            let stream = tokio::net::UnixStream::connect(&**path).await?;
+            return GrpcConnection::open(
+                stream,
+                self.settings(peer, None),
+                self.ping_rules.clone(),
+            )
+            .await;
+        }
         let addresses = match peer.address {
             Some(address) => vec![address],
             None => lookup_host((peer.host(), peer.port())).await?.collect(),
@@ -196,6 +209,18 @@ impl GrpcConnector {
             self.open_at(peer, address, progress, refusal)
         })
         .await
+    }
+
+    fn settings(&self, peer: &GrpcPeer, local_addr: Option<SocketAddr>) -> Settings {
+        Settings {
+            origin: Origin {
+                scheme: Some(peer.scheme.clone()),
+                authority: Some(peer.authority.clone()),
+            },
+            options: Arc::clone(&self.options),
+            keep_alive: self.keep_alive,
+            local_addr,
+        }
     }
 
     async fn open_at(
@@ -210,16 +235,7 @@ impl GrpcConnector {
         // Disables Nagle's algorithm, so that small requests do not wait for acknowledgements of earlier ones.
         stream.set_nodelay(true)?;
         enable_tcp_keepalive(&stream);
-        let origin = Origin {
-            scheme: Some(peer.scheme.clone()),
-            authority: Some(peer.authority.clone()),
-        };
-        let settings = Settings {
-            origin,
-            options: Arc::clone(&self.options),
-            keep_alive: self.keep_alive,
-            local_addr: stream.local_addr().ok(),
-        };
+        let settings = self.settings(peer, stream.local_addr().ok());
         if !peer.is_tls() {
             return GrpcConnection::open(stream, settings, self.ping_rules.clone()).await;
         }
@@ -276,7 +292,8 @@ impl Connect for GrpcConnector {
     }
 
     fn resolve(&self, peer: &GrpcPeer) -> Option<BoxFuture<'static, Result<Vec<GrpcPeer>>>> {
-        if peer.address.is_some() || peer.host().parse::<IpAddr>().is_ok() {
+        if peer.address.is_some() || peer.socket.is_some() || peer.host().parse::<IpAddr>().is_ok()
+        {
             return None;
         }
         let peer = peer.clone();
@@ -290,7 +307,8 @@ impl Connect for GrpcConnector {
     }
 }
 
-/// Address of a server: `http://host:port`, or `https://host:port` for TLS. The default port is 80 or 443.
+/// Address of a server: `http://host:port`, or `https://host:port` for TLS. The default port is 80 or 443. On Unix, `unix:path` is a
+/// socket in the file system.
 ///
 /// A host name may resolve to several addresses. [`GrpcConnector::dial`] connects to the first address that responds. A
 /// [`Pool`](crate::Pool) connects to all of them.
@@ -300,6 +318,8 @@ pub struct GrpcPeer {
     authority: Authority,
     /// Address to connect to, in place of the addresses of the host name.
     address: Option<SocketAddr>,
+    /// Path of a Unix socket to connect to, in place of the host.
+    socket: Option<Arc<str>>,
     pins: Pins,
 }
 
@@ -308,6 +328,12 @@ impl GrpcPeer {
     #[must_use]
     pub fn is_tls(&self) -> bool {
         self.scheme == Scheme::HTTPS
+    }
+
+    /// Returns the path of the socket, if the address begins with `unix:`.
+    #[must_use]
+    pub fn unix_path(&self) -> Option<&std::path::Path> {
+        self.socket.as_deref().map(AsRef::as_ref)
     }
 
     /// Returns the host name or IP address. IPv6 addresses have no brackets.
@@ -369,6 +395,7 @@ impl From<SocketAddr> for GrpcPeer {
                 .parse()
                 .expect("an address and a port are an authority"),
             address: None,
+            socket: None,
             pins: Pins::default(),
         }
     }
@@ -412,6 +439,7 @@ impl TryFrom<Uri> for GrpcPeer {
             scheme,
             authority: authority.clone(),
             address: None,
+            socket: None,
             pins: Pins::default(),
         })
     }
@@ -421,6 +449,19 @@ impl FromStr for GrpcPeer {
     type Err = Status;
 
     fn from_str(text: &str) -> Result<Self> {
+        #[cfg(unix)]
+        if let Some(path) = text.trim().strip_prefix("unix:") {
+            let path = path.strip_prefix("//").unwrap_or(path);
+            if path.is_empty() {
+                return Err(Status::invalid_argument(
+                    "the address has no path; expected unix:/run/server.sock",
+                ));
+            }
+            return Ok(Self {
+                socket: Some(path.into()),
+                .."http://localhost".parse()?
+            });
+        }
         let uri: Uri = text.trim().parse().map_err(|error| {
             Status::invalid_argument(format!(
                 "{text:?} is not the address of a gRPC server: {error}"
@@ -438,6 +479,9 @@ impl fmt::Debug for GrpcPeer {
 
 impl fmt::Display for GrpcPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(path) = &self.socket {
+            return write!(f, "unix:{path}");
+        }
         write!(f, "{}://{}", self.scheme, self.authority)?;
         match self.address {
             Some(address) => write!(f, " at {address}"),

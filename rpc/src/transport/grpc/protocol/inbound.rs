@@ -202,6 +202,44 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         }
     }
 
+    /// Reads a body that is one message without framing, as in unary calls of the Connect protocol. `received` keeps the part that has
+    /// arrived.
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) fn poll_unframed(
+        &mut self,
+        cx: &mut Context<'_>,
+        received: &mut Vec<u8>,
+    ) -> Poll<Option<Result<Bytes, BodyError<B::Error>>>> {
+        loop {
+            let Some(body) = &mut self.body else {
+                return Poll::Ready(None);
+            };
+            let chunk = match ready!(Pin::new(body).poll_frame(cx)) {
+                Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+                Some(Err(error)) => return self.fail(BodyError::Body(error)),
+                None => break,
+            };
+            self.single_bytes += chunk.len();
+            if let Err(status) = check_size(self.single_bytes, self.limit_bytes, self.path())
+                .and_then(|()| self.charge())
+            {
+                return self.fail(BodyError::Malformed(status));
+            }
+            received.extend_from_slice(&chunk);
+        }
+        (self.body, self.charge) = (None, None);
+        let received = std::mem::take(received);
+        let message = match self.encoding.filter(|_| !received.is_empty()) {
+            Some(encoding) => encoding.decompress(
+                &received,
+                encoded_limit_bytes(self.limit_bytes),
+                self.path(),
+            ),
+            None => Ok(received),
+        };
+        Poll::Ready(Some(message.map(Bytes::from).map_err(BodyError::Malformed)))
+    }
+
     pub(crate) fn path(&self) -> &str {
         self.method.path()
     }

@@ -319,7 +319,7 @@ fn of_reason(reason: h2::Reason) -> Code {
 }
 
 /// Truncates the message to its maximum encoded size and appends [`CUT_MARK`]. Shorter messages are returned unchanged.
-fn cut(message: &str) -> Cow<'_, str> {
+pub(crate) fn cut(message: &str) -> Cow<'_, str> {
     let Some(end) = end_within(message, MAX_STATUS_MESSAGE_BYTES) else {
         return message.into();
     };

@@ -93,6 +93,11 @@ impl MessageOptions {
         &self.inbound_bytes
     }
 
+    /// Returns the encoding of responses to a client that accepts these encodings.
+    pub(super) fn response_encoding(&self, accepted: Option<&HeaderValue>) -> Option<Encoding> {
+        encoding::choose(accepted, &self.send)
+    }
+
     pub(crate) fn set_accept(&mut self, encodings: &[Encoding]) {
         self.accept_header = encoding::list(encodings);
         self.accept = encodings.to_vec();
@@ -161,7 +166,7 @@ where
         encoding,
         limit_bytes,
     } = call;
-    let responses = encoding::choose(parts.headers.get(GRPC_ACCEPT_ENCODING), &options.send);
+    let responses = options.response_encoding(parts.headers.get(GRPC_ACCEPT_ENCODING));
     // Responses to compressed requests confirm that the server accepts the encoding.
     let accepted = encoding.and(options.accept_header.as_ref());
     let compression = (encoding.is_some() || responses.is_some()).then(Arc::default);
@@ -229,7 +234,7 @@ fn respond(
 }
 
 /// Calls the handler. A panic in the handler ends only this call.
-async fn dispatched<D: Dispatch>(dispatch: &D, request: Request) -> Result<Response> {
+pub(super) async fn dispatched<D: Dispatch>(dispatch: &D, request: Request) -> Result<Response> {
     let panicked = || Status::unknown("the server panicked while it handled the call");
     let call = catch_unwind(AssertUnwindSafe(|| dispatch.dispatch(request)));
     let mut call = pin!(call.map_err(|_| panicked())?);
@@ -266,13 +271,13 @@ where
 }
 
 /// A call with the information from its headers.
-struct Incoming {
-    request: Request,
-    encoding: Option<Encoding>,
-    limit_bytes: usize,
+pub(super) struct Incoming {
+    pub(super) request: Request,
+    pub(super) encoding: Option<Encoding>,
+    pub(super) limit_bytes: usize,
 }
 
-enum Refusal {
+pub(super) enum Refusal {
     Status(Status),
     /// The encoding of the requests is not supported. The response lists the supported encodings.
     Encoding(Status),
@@ -285,7 +290,7 @@ impl From<Status> for Refusal {
 }
 
 impl Incoming {
-    fn read<D: Dispatch>(
+    pub(super) fn read<D: Dispatch>(
         dispatch: &D,
         options: &MessageOptions,
         parts: &Parts,

@@ -19,6 +19,8 @@ use tokio::{
 };
 use tonic::body::Body as TonicBody;
 
+#[cfg(feature = "grpc-connect")]
+use super::connect::{self, ConnectBody};
 #[cfg(feature = "grpc-web")]
 use super::web::{self, WebBody};
 use super::{
@@ -132,7 +134,7 @@ impl ConnectionContext {
         self.is_aborted.load(Ordering::Relaxed)
     }
 
-    /// Responds to a request, which may be gRPC or gRPC-Web.
+    /// Responds to a request, which may use gRPC, gRPC-Web or the Connect protocol.
     pub(crate) async fn answer<B>(
         &self,
         refusal: Option<Status>,
@@ -145,7 +147,34 @@ impl ConnectionContext {
         #[cfg(feature = "grpc-web")]
         if let Some(origins) = &self.shared.web {
             return match web::incoming(origins, request) {
-                web::Incoming::Plain(request) => self.answer_grpc(refusal, request).await,
+                web::Incoming::Plain(request) => {
+                    #[cfg(feature = "grpc-connect")]
+                    if let Some(protocol) = self
+                        .shared
+                        .connect
+                        .as_ref()
+                        .filter(|_| connect::is_meant(&request))
+                    {
+                        let server = connect::Server {
+                            protocol,
+                            origins,
+                            router: &self.shared.router,
+                            options: &self.shared.options,
+                            accounts: &self.accounts,
+                            peer: &self.peer,
+                        };
+                        let refused = async {
+                            if refusal.is_none() {
+                                self.aborted().await;
+                            }
+                            refusal.unwrap_or_else(grace_period_over)
+                        };
+                        // Boxed, so that the futures of gRPC calls stay small.
+                        let response = Box::pin(server.answer(request, refused)).await;
+                        return response.map(|body| ResponseBody::Connect(Box::new(body)));
+                    }
+                    self.answer_grpc(refusal, request).await
+                }
                 web::Incoming::Answered(response) => {
                     response.map(|()| ResponseBody::Router(Outbound::nothing()))
                 }
@@ -230,6 +259,8 @@ pub(crate) enum ResponseBody {
     Tonic(TonicServiceBody),
     #[cfg(feature = "grpc-web")]
     Web(Box<WebBody<Self>>),
+    #[cfg(feature = "grpc-connect")]
+    Connect(Box<ConnectBody>),
 }
 
 impl ResponseBody {
@@ -239,6 +270,8 @@ impl ResponseBody {
             Self::Tonic(body) => body.deadline(),
             #[cfg(feature = "grpc-web")]
             Self::Web(body) => body.inner().deadline(),
+            #[cfg(feature = "grpc-connect")]
+            Self::Connect(body) => body.deadline(),
         }
     }
 
@@ -249,6 +282,8 @@ impl ResponseBody {
             Self::Tonic(_) => 0,
             #[cfg(feature = "grpc-web")]
             Self::Web(body) => body.inner().held_bytes(),
+            #[cfg(feature = "grpc-connect")]
+            Self::Connect(_) => 0,
         }
     }
 
@@ -258,6 +293,8 @@ impl ResponseBody {
             Self::Tonic(_) => *self = Self::Router(Outbound::ended(status)),
             #[cfg(feature = "grpc-web")]
             Self::Web(body) => body.inner_mut().abort(status),
+            #[cfg(feature = "grpc-connect")]
+            Self::Connect(body) => body.abort(&status),
         }
     }
 }
@@ -275,6 +312,10 @@ impl HttpBody for ResponseBody {
             Self::Tonic(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             #[cfg(feature = "grpc-web")]
             Self::Web(body) => Pin::new(body).poll_frame(cx),
+            #[cfg(feature = "grpc-connect")]
+            Self::Connect(body) => body
+                .poll_chunk(cx)
+                .map(|chunk| Some(Ok(Frame::data(chunk?)))),
         }
     }
 
@@ -284,6 +325,8 @@ impl HttpBody for ResponseBody {
             Self::Tonic(body) => body.is_end_stream(),
             #[cfg(feature = "grpc-web")]
             Self::Web(body) => body.is_end_stream(),
+            #[cfg(feature = "grpc-connect")]
+            Self::Connect(body) => body.has_ended(),
         }
     }
 }

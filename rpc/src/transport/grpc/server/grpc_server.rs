@@ -13,6 +13,8 @@ use tokio::{
 };
 use tonic::{body::Body as TonicBody, server::NamedService};
 
+#[cfg(feature = "grpc-connect")]
+use super::connect::ConnectProtocol;
 #[cfg(feature = "grpc-web")]
 use super::web::Origins;
 use super::{
@@ -58,6 +60,8 @@ pub struct GrpcServer {
     tls: Option<ServerTls>,
     #[cfg(feature = "grpc-web")]
     web: Option<Origins>,
+    #[cfg(feature = "grpc-connect")]
+    connect: Option<ConnectProtocol>,
 }
 
 impl GrpcServer {
@@ -82,6 +86,8 @@ impl GrpcServer {
             tls: None,
             #[cfg(feature = "grpc-web")]
             web: None,
+            #[cfg(feature = "grpc-connect")]
+            connect: None,
         }
     }
 
@@ -103,6 +109,30 @@ impl GrpcServer {
         self
     }
 
+    /// Also answers the [Connect protocol](https://connectrpc.com/docs/protocol), with JSON or protobuf over HTTP/1.1 and HTTP/2:
+    ///
+    /// ```sh
+    /// curl -H 'content-type: application/json' -d '{"name": "Ada"}' http://127.0.0.1:50051/demo.v1.Greeter/Greet
+    /// ```
+    ///
+    /// All methods of the router are available, with POST. Bidirectional calls need HTTP/2. Unknown fields in JSON are ignored, as in
+    /// protobuf. Web pages may call only if [`web`](Self::web) allows their origin.
+    #[cfg(feature = "grpc-connect")]
+    #[must_use]
+    pub fn connect_protocol(self) -> Self {
+        self.connect_protocol_with(prost_reflect::DescriptorPool::new())
+    }
+
+    /// Like [`connect_protocol`](Self::connect_protocol), and converts JSON also for the services in `forwarded`, which the
+    /// [`fallback`](Router::fallback) of the router answers.
+    #[cfg(feature = "grpc-connect")]
+    #[must_use]
+    pub fn connect_protocol_with(mut self, forwarded: prost_reflect::DescriptorPool) -> Self {
+        self.connect = Some(ConnectProtocol::new(forwarded));
+        self.web.get_or_insert_with(|| Origins::only([""; 0]));
+        self
+    }
+
     /// Enables gRPC reflection, so that clients can list the services. If a [`ServiceRunner`](crate::runner::ServiceRunner) serves the
     /// router, call [`Router::reflection`] on the router instead, so that all transports offer reflection.
     ///
@@ -110,8 +140,7 @@ impl GrpcServer {
     /// Returns an error if two types of a package have the same name, or if the descriptor set of a service does not match the service.
     ///
     /// # Panics
-    /// Panics if the server already has a reflection service.
-    #[cfg(feature = "grpc-reflection")]
+    /// Panics if the server has another implementation of reflection.
     #[track_caller]
     pub fn reflection(mut self) -> Result<Self, crate::proto::SchemaError> {
         self.router = self.router.reflection()?;
@@ -222,6 +251,10 @@ impl GrpcServer {
         #[cfg(feature = "grpc-web")]
         {
             shared.web = self.web;
+        }
+        #[cfg(feature = "grpc-connect")]
+        {
+            shared.connect = self.connect;
         }
         let shared = Arc::new(shared);
         let security = Security {

@@ -1,4 +1,4 @@
-//! Serves HTTP/1.1 connections. Browsers use HTTP/1.1 without TLS, so only gRPC-Web is available.
+//! Serves HTTP/1.1 connections. Browsers use HTTP/1.1 without TLS, so only gRPC-Web and the Connect protocol are available.
 
 use std::{
     convert::Infallible,

@@ -26,6 +26,8 @@ pub(crate) struct ServerState {
     /// Origins of the web pages that may call the server. `None` disables gRPC-Web.
     #[cfg(feature = "grpc-web")]
     pub(crate) web: Option<super::web::Origins>,
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) connect: Option<super::connect::ConnectProtocol>,
     pub(crate) max_age: MaxAge,
     pub(crate) pending_connections: Arc<PendingConnections>,
     /// Limits the concurrent handshakes.
@@ -63,6 +65,8 @@ impl ServerState {
             config,
             #[cfg(feature = "grpc-web")]
             web: None,
+            #[cfg(feature = "grpc-connect")]
+            connect: None,
             max_age: MaxAge::default(),
             pending_connections: PendingConnections::of_process(),
             handshakes: FairSemaphore::new(config.max_handshakes.max(1)),

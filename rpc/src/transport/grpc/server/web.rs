@@ -61,6 +61,16 @@ impl Origins {
         Self(Allowed::Only(origins.map(normalize).collect()))
     }
 
+    /// Checks the origin of a POST request, and joins its cookies. Returns `None` if the page may not call the server.
+    pub(crate) fn admit(&self, block: &mut HeaderMap) -> Option<Page> {
+        join_cookies(block);
+        Some(Page(match block.get(ORIGIN) {
+            Some(origin) => Some(self.grant(origin.clone())?),
+            // Not a browser, since browsers send an origin with every POST request.
+            None => None,
+        }))
+    }
+
     /// Returns the permissions of pages of this origin, or `None` if they may not call the server.
     fn grant(&self, origin: HeaderValue) -> Option<Grant> {
         let credentials = match &self.0 {
@@ -78,6 +88,22 @@ impl Origins {
             origin,
             credentials,
         })
+    }
+}
+
+/// Origin of a call that was admitted. `None` if the caller is not a browser.
+pub(crate) struct Page(Option<Grant>);
+
+impl Page {
+    /// Lets the page read a response with these headers.
+    pub(crate) fn write(self, block: &mut HeaderMap) {
+        if let Some(grant) = self.0 {
+            let exposed = exposed(block);
+            block.insert(ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+            grant.write(block);
+        }
+        // Appended, since a handler may have set other values as metadata.
+        block.append(VARY, BY_ORIGIN);
     }
 }
 
@@ -123,7 +149,7 @@ pub(crate) enum Incoming<B> {
     Web(WebCall, Request<TonicBody>),
 }
 
-pub(crate) fn incoming<B>(origins: &Origins, request: Request<B>) -> Incoming<B>
+pub(crate) fn incoming<B>(origins: &Origins, mut request: Request<B>) -> Incoming<B>
 where
     B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -136,11 +162,8 @@ where
     let Some(text) = is_text(request.headers().get(CONTENT_TYPE)) else {
         return Incoming::Plain(request);
     };
-    let grant = match origin.map(|origin| origins.grant(origin)) {
-        Some(None) => return Incoming::Answered(bare(StatusCode::FORBIDDEN)),
-        Some(Some(grant)) => Some(grant),
-        // Not a browser, since browsers send an origin with every POST request.
-        None => None,
+    let Some(page) = origins.admit(request.headers_mut()) else {
+        return Incoming::Answered(bare(StatusCode::FORBIDDEN));
     };
     if request.method() != Method::POST {
         return Incoming::Answered(bare(StatusCode::METHOD_NOT_ALLOWED));
@@ -156,8 +179,7 @@ where
     block.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
     // The length refers to the encoded text.
     block.remove(CONTENT_LENGTH);
-    join_cookies(block);
-    Incoming::Web(WebCall { text, grant }, request)
+    Incoming::Web(WebCall { text, page }, request)
 }
 
 /// Joins cookie headers, which browsers may split over HTTP/2 ([RFC 9113, section
@@ -217,8 +239,7 @@ fn preflight(origins: &Origins, origin: Option<HeaderValue>, asked: &HeaderMap) 
 /// A gRPC-Web call.
 pub(crate) struct WebCall {
     text: bool,
-    /// `None` if the request has no origin.
-    grant: Option<Grant>,
+    page: Page,
 }
 
 impl WebCall {
@@ -239,13 +260,7 @@ impl WebCall {
             };
             block.insert(CONTENT_TYPE, HeaderValue::from_static(name));
         }
-        if let Some(grant) = self.grant {
-            let exposed = exposed(block);
-            block.insert(ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
-            grant.write(block);
-        }
-        // Appended, since a handler may have set other values as metadata.
-        block.append(VARY, BY_ORIGIN);
+        self.page.write(block);
         response
     }
 }

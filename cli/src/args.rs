@@ -1,0 +1,128 @@
+//! The command line as a whole, its completions and its man pages.
+
+use std::{env, ffi::OsString, fs, path::PathBuf};
+
+use clap::{CommandFactory as _, Parser, Subcommand};
+use clap_complete::Shell;
+
+use crate::{
+    commands::{
+        Bench, Call, Describe, Doctor, Expose, Health, Key, List, Ping, Proxy, Target, Ticket,
+    },
+    error::{Error, Result},
+    output::Output,
+};
+
+/// Calls, inspects and forwards services over iroh and gRPC
+#[derive(Debug, Parser)]
+#[command(name = "blixard", version, max_term_width = 120, after_help = AFTER_HELP)]
+pub(crate) struct Cli {
+    /// Print JSON, one value per line; errors go to standard error as JSON
+    #[arg(long, global = true, help_heading = "Output")]
+    pub(crate) json: bool,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+const AFTER_HELP: &str = r#"A TARGET is a ticket, a key, an http://, https:// or unix: address, or a saved name.
+
+Examples:
+  blixard target add demo "$TICKET"
+  blixard list demo
+  blixard call demo Greeter/Greet '{"name": "Ada"}'
+
+Exit codes:
+  0    success
+  1    the status of a call is not OK, or the command has failed
+  2    wrong arguments or input
+  3    the target is unreachable
+  130  interrupted
+
+Environment:
+  XDG_CONFIG_HOME  contains blixard/targets.toml and blixard/key [default: ~/.config]
+  BLIXARD_LOG      filter of the log, such as `debug`"#;
+
+impl Cli {
+    /// Parses the arguments of the process. Exits after the help and after mistakes.
+    pub(crate) fn read() -> Self {
+        Self::parse_from(env::args_os().map(with_two_dashes))
+    }
+}
+
+/// Accepts the flags of grpcurl in its own spelling, such as `-max-time`.
+fn with_two_dashes(argument: OsString) -> OsString {
+    const FLAGS: &str = "cacert cert connect-timeout emit-defaults import-path max-time plaintext proto protoset servername";
+    let flag = argument.to_str().and_then(|it| it.strip_prefix('-'));
+    match flag.filter(|flag| {
+        FLAGS
+            .split(' ')
+            .any(|known| flag.split('=').next() == Some(known))
+    }) {
+        Some(flag) => format!("--{flag}").into(),
+        None => argument,
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    List(List),
+    Describe(Describe),
+    Call(Call),
+    Health(Health),
+    Ping(Ping),
+    Doctor(Doctor),
+    Bench(Bench),
+    Proxy(Proxy),
+    Expose(Expose),
+    #[command(subcommand)]
+    Key(Key),
+    #[command(subcommand)]
+    Ticket(Ticket),
+    #[command(subcommand)]
+    Target(Target),
+    /// Print the completions for a shell
+    #[command(
+        after_help = "Examples:\n  blixard completions bash > ~/.local/share/bash-completion/completions/blixard"
+    )]
+    Completions {
+        /// Name of the shell
+        shell: Shell,
+    },
+    /// Write the man pages of all commands into a folder
+    #[command(after_help = "Examples:\n  blixard man ~/.local/share/man/man1")]
+    Man {
+        /// Folder, which is created if it does not exist
+        folder: PathBuf,
+    },
+}
+
+impl Command {
+    pub(crate) const fn is_server(&self) -> bool {
+        matches!(self, Self::Proxy(_) | Self::Expose(_))
+    }
+
+    pub(crate) async fn run(self, output: Output) -> Result<()> {
+        match self {
+            Self::List(command) => command.run(output).await,
+            Self::Describe(command) => command.run(output).await,
+            Self::Call(command) => command.run(output).await,
+            Self::Health(command) => command.run(output).await,
+            Self::Ping(command) => command.run(output).await,
+            Self::Doctor(command) => command.run(output).await,
+            Self::Bench(command) => command.run(output).await,
+            Self::Proxy(command) => command.run(output).await,
+            Self::Expose(command) => command.run(output).await,
+            Self::Key(command) => command.run(output),
+            Self::Ticket(command) => command.run(output),
+            Self::Target(command) => command.run(output),
+            Self::Completions { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut Cli::command(), "blixard", &mut script);
+                output.raw(&script)
+            }
+            Self::Man { folder } => fs::create_dir_all(&folder)
+                .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
+                .map_err(|error| Error::file("write into", &folder, error)),
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! `blixard bench`.
+
+mod command;
+mod load;
+mod results;
+
+pub(crate) use command::Bench;

@@ -1,0 +1,162 @@
+//! The steps of a connection over iroh.
+
+use std::{path::Path, time::Duration};
+
+use blixard_rpc::{
+    Reach, Status,
+    transport::iroh::{ALPN, Endpoint, EndpointAddr, EndpointId, IrohConnector, IrohPeer},
+    wire::VERSION,
+};
+use futures_util::{StreamExt as _, stream};
+use iroh::TransportAddr;
+use tokio::time::timeout;
+
+use super::report::Report;
+use crate::{
+    error::{Exit, Result},
+    target::path_of,
+};
+
+pub(super) fn target(peer: &IrohPeer, report: Report) {
+    if peer.address().is_empty() {
+        report.warn("target", format!("key {peer} without an address; the public lookup finds it only if the server publishes it"));
+    } else {
+        report.ok("target", format!("ticket of {peer}"));
+    }
+}
+
+/// Checks the key of this client. Returns the advice for a server that refuses it.
+pub(super) fn key(
+    own: EndpointId,
+    file: Option<&Path>,
+    peer: &IrohPeer,
+    report: Report,
+) -> Result<String> {
+    if own == peer.id() {
+        return Err(report.fail(
+            Exit::Usage,
+            "key",
+            "this is the server's own key; create a key for the client with `blixard key new FILE`",
+        ));
+    }
+    let Some(file) = file else {
+        report.ok("key", "calling with a temporary key");
+        return Ok("this key is temporary, so create one with `blixard key new` first".to_owned());
+    };
+    report.ok("key", format!("calling as {own}, from {}", file.display()));
+    Ok("ask the operator to allow this key, or pass another --key-file".to_owned())
+}
+
+/// Tries each address and each relay of the ticket.
+pub(super) async fn paths(peer: &IrohPeer, limit: Duration, report: Report) {
+    let check = async |path: &TransportAddr| {
+        let (step, name, builder) = match path {
+            TransportAddr::Ip(address) => {
+                ("address", address.to_string(), Reach::Direct.endpoint())
+            }
+            TransportAddr::Relay(url) => (
+                "relay",
+                url.to_string(),
+                Reach::Relays(vec![url.clone()])
+                    .endpoint()
+                    .clear_ip_transports(),
+            ),
+            _ => {
+                return report.warn(
+                    "address",
+                    "the ticket contains a kind of address that this program cannot use",
+                );
+            }
+        };
+        // An endpoint remembers the paths to a key, so each check needs its own.
+        let endpoint = match builder.bind().await {
+            Ok(endpoint) => endpoint,
+            Err(error) => {
+                return report.warn(step, format!("{name}: cannot open a socket: {error:#}"));
+            }
+        };
+        match problem(&endpoint, peer.id(), path, limit).await {
+            None => report.ok(step, format!("{name} reaches the peer")),
+            Some(problem) => report.warn(step, format!("{name}: {problem}")),
+        }
+        tokio::spawn(async move { endpoint.close().await });
+    };
+    let address = peer.address();
+    stream::iter(&address.addrs)
+        .for_each_concurrent(MAX_CONCURRENT_CHECKS, |path| check(path))
+        .await;
+    if !address.is_empty() && address.relay_urls().next().is_none() {
+        report.ok("relay", "none in the ticket; a server behind NAT needs one");
+    }
+}
+
+async fn problem(
+    endpoint: &Endpoint,
+    id: EndpointId,
+    path: &TransportAddr,
+    limit: Duration,
+) -> Option<String> {
+    if path.is_relay() && timeout(limit, endpoint.online()).await.is_err() {
+        return Some(
+            "the relay does not answer; check that it runs, and that this machine may reach it"
+                .to_owned(),
+        );
+    }
+    let connector = IrohConnector::new(endpoint.clone()).connect_timeout(2 * limit);
+    match timeout(limit, connector.dial(EndpointAddr::from_parts(id, [path.clone()]))).await {
+        Ok(dialled) => dialled.err().filter(|status| !is_other_protocol(status)).map(|status| reason(&status).to_owned()),
+        Err(_) if path.is_relay() => Some("the relay works, but the peer is not connected to it; start the server".to_owned()),
+        Err(_) => Some("no answer; the server is down or in another network, or a firewall drops UDP to this port".to_owned()),
+    }
+}
+
+pub(super) async fn handshake(
+    connector: &IrohConnector,
+    peer: &IrohPeer,
+    report: Report,
+) -> Result<()> {
+    let alpn = ALPN.escape_ascii();
+    let connection = connector.dial(peer.clone()).await.map_err(|status| {
+        if is_other_protocol(&status) {
+            report.fail(
+                Exit::Unreachable,
+                "ALPN",
+                format!("the peer does not serve {alpn}; use the ticket of a blixard-rpc server"),
+            )
+        } else {
+            report.fail(Exit::Unreachable, "handshake", reason(&status))
+        }
+    })?;
+    let (path, address) = path_of(&connection);
+    report.ok(
+        "handshake",
+        format!("the peer has proved its key; {path}, {address}"),
+    );
+    report.ok("ALPN", alpn);
+    connection.hello().await.map_err(|status| {
+        report.fail(
+            Exit::Unreachable,
+            "protocol",
+            format!(
+                "{}; this program speaks version {VERSION}, check that of the server",
+                status.message()
+            ),
+        )
+    })?;
+    report.ok("protocol", format!("version {VERSION}"));
+    Ok(())
+}
+
+/// Returns the message without the key of the peer, which the report has shown already.
+fn reason(status: &Status) -> &str {
+    let message = status.message();
+    message
+        .split_once(": ")
+        .map_or(message, |(_, reason)| reason)
+}
+
+fn is_other_protocol(status: &Status) -> bool {
+    status.message().ends_with("does not serve blixard-rpc")
+}
+
+const MAX_CONCURRENT_CHECKS: usize = 16;

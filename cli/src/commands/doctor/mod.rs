@@ -1,0 +1,8 @@
+//! `blixard doctor`.
+
+mod command;
+mod grpc;
+mod iroh;
+mod report;
+
+pub(crate) use command::Doctor;

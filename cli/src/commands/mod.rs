@@ -1,0 +1,19 @@
+//! The commands, one in each file, with their arguments and their help.
+
+mod bench;
+mod call;
+mod describe;
+mod doctor;
+mod expose;
+mod health;
+mod key;
+mod list;
+mod ping;
+mod proxy;
+mod target;
+mod ticket;
+
+pub(crate) use self::{
+    bench::Bench, call::Call, describe::Describe, doctor::Doctor, expose::Expose, health::Health,
+    key::Key, list::List, ping::Ping, proxy::Proxy, target::Target, ticket::Ticket,
+};

@@ -1,0 +1,156 @@
+//! `blixard proxy`.
+
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+
+use blixard_rpc::{
+    Router,
+    transport::{
+        grpc::{GrpcServer, Origins},
+        iroh::SHUTDOWN_GRACE,
+    },
+};
+use clap::Args;
+use prost_reflect::DescriptorPool;
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::{
+    error::{Error, Exit, Result},
+    output::Output,
+    schema::{Schema, SchemaArgs},
+    session::signals,
+    target::{Remote, TargetArgs, Transport},
+    upstream,
+};
+
+/// Open a local port for gRPC, gRPC-Web and Connect that forwards all calls to a target
+///
+/// Prints the address of the port. Every program that reaches the port calls the target with the key or the certificate of this command.
+/// Calls with JSON use the schema that the target had when the proxy started.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  blixard proxy \"$TICKET\"
+  blixard proxy \"$TICKET\" --listen 127.0.0.1:8080 --origin http://localhost:5173")]
+pub(crate) struct Proxy {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// TCP address, or only its port; port 0 selects a free port
+    #[arg(short, long, value_name = "ADDRESS", default_value = "127.0.0.1:50051", value_parser = parse_address)]
+    listen: SocketAddr,
+    /// Allow calls from web pages of this origin, or of all origins with '*'
+    #[arg(long, value_name = "URL", value_parser = parse_origin)]
+    origin: Vec<String>,
+    #[command(flatten)]
+    schema: SchemaArgs,
+}
+
+impl Proxy {
+    pub(crate) async fn run(self, output: Output) -> Result<()> {
+        let remote = self.target.open().await?;
+        let result = self.serve(&remote, output).await;
+        remote.close().await;
+        result
+    }
+
+    async fn serve(&self, remote: &Remote, output: Output) -> Result<()> {
+        self.check_loop(remote)?;
+        let origins = if self.origin.iter().any(|origin| origin == "*") {
+            Origins::any()
+        } else {
+            Origins::only(&self.origin)
+        };
+        let server = GrpcServer::new(Router::new().fallback(upstream::logged(remote.channel())))
+            .web(origins)
+            .connect_protocol_with(self.descriptors(remote).await?);
+        let server = server
+            .bind(self.listen)
+            .await
+            .map_err(|error| Error::usage(format!("cannot listen: {error} (--listen)")))?;
+
+        let mut signals = signals()?;
+        let url = format!("http://{}", server.local_addr().unwrap_or(self.listen));
+        output.result(&json!({ "url": url }), [&url])?;
+        output.hint("Forwarding gRPC, gRPC-Web and Connect calls until Ctrl-C.");
+        if !self.listen.ip().is_loopback() {
+            tracing::warn!(
+                "other machines can call the target through this port, without encryption"
+            );
+        }
+        signals.next().await;
+        tokio::select! {
+            () = server.shutdown(SHUTDOWN_GRACE) => {}
+            () = signals.next() => {}
+        }
+        Ok(())
+    }
+
+    fn check_loop(&self, remote: &Remote) -> Result<()> {
+        let own = self.listen.ip();
+        let is_own = |it: SocketAddr| {
+            it.ip() == own
+                || it.ip().is_unspecified()
+                || own.is_unspecified() && it.ip().is_loopback()
+        };
+        if let Transport::Grpc(channel) = &remote.0
+            && let peer = channel.peer()
+            && peer.unix_path().is_none()
+            && peer.port() == self.listen.port()
+            && (peer.host(), peer.port())
+                .to_socket_addrs()
+                .is_ok_and(|mut all| all.any(is_own))
+        {
+            return Err(Error::usage(
+                "the proxy would forward calls to itself; choose another port with --listen",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the schema for calls with JSON. Other calls need none, so the proxy also starts before its target.
+    async fn descriptors(&self, remote: &Remote) -> Result<DescriptorPool> {
+        let read = async {
+            let mut schema = Schema::open(&self.schema, async {
+                remote.ready().await.map(|()| remote.channel())
+            })
+            .await?;
+            schema.services().await?;
+            Ok(schema.pool)
+        };
+        let late = |_| Err(Error::failed("the target has not sent its schema in time"));
+        match timeout(2 * self.target.connect_timeout, read)
+            .await
+            .unwrap_or_else(late)
+        {
+            Err(error) if error.exit != Exit::Usage => {
+                upstream::warn("starting without support for JSON", &error.message);
+                Ok(DescriptorPool::new())
+            }
+            pool => pool,
+        }
+    }
+}
+
+fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
+    if let Ok(port) = text.trim().trim_start_matches(':').parse::<u16>()
+        && !text.contains("::")
+    {
+        return Ok((Ipv4Addr::LOCALHOST, port).into());
+    }
+    let found = text
+        .trim()
+        .to_socket_addrs()
+        .ok()
+        .and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
+    found.ok_or("expected an address with a port, such as 127.0.0.1:50051")
+}
+
+fn parse_origin(text: &str) -> Result<String, &'static str> {
+    let host = text
+        .trim_end_matches('/')
+        .split_once("://")
+        .map(|(_, host)| host);
+    let is_valid = text == "*" || host.is_some_and(|host| !host.contains(['/', '*', ' ']));
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("expected a scheme and a host without a path, such as http://localhost:5173")
+}

@@ -1,0 +1,111 @@
+//! Converts messages and the details of statuses with a [`Schema`].
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use blixard_rpc::{Status, status::Detail, transcode::Transcoder};
+use bytes::Bytes;
+use prost_reflect::{MessageDescriptor, MethodDescriptor};
+use serde_json::{Value, json};
+
+use super::catalog::Schema;
+use crate::{
+    error::{Error, Result},
+    input::Values,
+};
+
+impl Schema {
+    /// Runs a conversion. If it needs the type of an `Any`, the type is requested from the server.
+    pub(crate) async fn convert<T>(
+        &mut self,
+        message: &MessageDescriptor,
+        convert: impl Fn(Transcoder) -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        let mut requested = 0;
+        loop {
+            // A descriptor knows only the types that its pool had when it was taken.
+            let current = self
+                .pool
+                .get_message_by_name(message.full_name())
+                .unwrap_or_else(|| message.clone());
+            let status = match convert(Transcoder::new(current)) {
+                Ok(converted) => return Ok(converted),
+                Err(status) => status,
+            };
+            requested += 1;
+            match missing_type(&status) {
+                Some(name)
+                    if requested <= MAX_REQUESTED_TYPES && self.message(name).await.is_some() => {}
+                _ => return Err(status),
+            }
+        }
+    }
+
+    /// Encodes the next request. Returns `None` at the end of the input.
+    pub(crate) async fn next_request(
+        &mut self,
+        method: &MethodDescriptor,
+        values: &mut Values,
+    ) -> Result<Option<Bytes>> {
+        let Some(json) = values.recv().await.transpose()? else {
+            return Ok(None);
+        };
+        let encoded = self
+            .convert(&method.input(), |it| it.to_protobuf(json.get().as_bytes()))
+            .await;
+        encoded.map(Some).map_err(Error::rejected)
+    }
+
+    /// Converts a status, and decodes its details.
+    pub(crate) async fn error(&mut self, status: Status) -> Error {
+        let mut details = Vec::new();
+        for detail in status.details() {
+            let mut json = match self.decode(detail).await {
+                Some(object @ Value::Object(_)) => object,
+                Some(value) => json!({ "value": value }),
+                None => json!({ "@base64": STANDARD.encode(&detail.value) }),
+            };
+            json["@type"] = detail.type_url.as_str().into();
+            details.push(json);
+        }
+        Error {
+            details,
+            ..status.into()
+        }
+    }
+
+    async fn decode(&mut self, detail: &Detail) -> Option<Value> {
+        let message = self.message(detail.type_url.rsplit('/').next()?).await?;
+        self.convert(&message, |it| it.to_json(detail.value.clone()))
+            .await
+            .ok()?
+            .parse()
+            .ok()
+    }
+
+    async fn message(&mut self, name: &str) -> Option<MessageDescriptor> {
+        let _ = self.load(name).await;
+        if name.starts_with("google.rpc.") && self.pool.get_message_by_name(name).is_none() {
+            let file = protox::file::File::from_source(
+                "blixard/error_details.proto",
+                include_str!("error_details.proto"),
+            )
+            .ok()?;
+            self.add(vec![file.into()]).ok()?;
+        }
+        self.pool.get_message_by_name(name)
+    }
+}
+
+/// Returns the type that a conversion lacks. prost-reflect reports it only as text.
+fn missing_type(status: &Status) -> Option<&str> {
+    Some(
+        status
+            .message()
+            .split_once("message '")?
+            .1
+            .split_once("' not found")?
+            .0,
+    )
+}
+
+/// Maximum number of types that are requested for one message.
+const MAX_REQUESTED_TYPES: usize = 256;

@@ -1,0 +1,149 @@
+//! [`Declaration`]: a named part of a schema, as `.proto` text or as JSON.
+
+use std::collections::HashSet;
+
+use blixard_rpc::proto::print;
+use prost_reflect::{
+    DescriptorPool, EnumDescriptor, Kind, MessageDescriptor, MethodDescriptor, ReflectMessage as _,
+    ServiceDescriptor,
+};
+use prost_types::{FileDescriptorProto, SourceCodeInfo, source_code_info::Location};
+use serde_json::{Value, json};
+
+#[derive(Clone, Debug)]
+pub(crate) enum Declaration {
+    Service(ServiceDescriptor),
+    Method(MethodDescriptor),
+    Message(MessageDescriptor),
+    Enum(EnumDescriptor),
+}
+
+impl Declaration {
+    pub(super) fn all(pool: &DescriptorPool) -> Vec<Self> {
+        let mut all: Vec<_> = pool
+            .all_messages()
+            .filter(|it| !it.is_map_entry())
+            .map(Self::Message)
+            .collect();
+        all.extend(pool.all_enums().map(Self::Enum));
+        for service in pool.services() {
+            all.extend(service.methods().map(Self::Method));
+            all.push(Self::Service(service));
+        }
+        all
+    }
+
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Service(it) => it.full_name().to_owned(),
+            Self::Method(it) => format!("{}/{}", it.parent_service().full_name(), it.name()),
+            Self::Message(it) => it.full_name().to_owned(),
+            Self::Enum(it) => it.full_name().to_owned(),
+        }
+    }
+
+    /// Returns this declaration and the types that it uses, except for well-known types and types that are nested in one of the others.
+    pub(crate) fn with_types(self) -> Vec<Self> {
+        let (mut names, mut all, mut next) = (HashSet::from([self.name()]), vec![self], 0);
+        while let Some(used) = all.get(next).map(Self::uses) {
+            all.extend(used.into_iter().filter(|it| {
+                !it.name().starts_with("google.protobuf.") && names.insert(it.name())
+            }));
+            next += 1;
+        }
+        all.retain(|it| {
+            it.name()
+                .rsplit_once('.')
+                .is_none_or(|(parent, _)| !names.contains(parent))
+        });
+        all
+    }
+
+    fn uses(&self) -> Vec<Self> {
+        let of_field = |kind| match kind {
+            Kind::Message(it) => Some(Self::Message(it)),
+            Kind::Enum(it) => Some(Self::Enum(it)),
+            _ => None,
+        };
+        match self {
+            Self::Service(it) => it
+                .methods()
+                .flat_map(|method| Self::Method(method).uses())
+                .collect(),
+            Self::Method(it) => vec![Self::Message(it.input()), Self::Message(it.output())],
+            Self::Message(it) => it
+                .fields()
+                .filter_map(|field| of_field(field.kind()))
+                .collect(),
+            Self::Enum(_) => Vec::new(),
+        }
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        let (kind, descriptor) = match self {
+            Self::Service(it) => (
+                "service",
+                it.service_descriptor_proto().transcode_to_dynamic(),
+            ),
+            Self::Method(it) => (
+                "method",
+                it.method_descriptor_proto().transcode_to_dynamic(),
+            ),
+            Self::Message(it) => ("message", it.descriptor_proto().transcode_to_dynamic()),
+            Self::Enum(it) => ("enum", it.enum_descriptor_proto().transcode_to_dynamic()),
+        };
+        json!({ "name": self.name(), "kind": kind, "descriptor": descriptor })
+    }
+
+    /// Returns the package, and the lines of the declaration with its comments.
+    pub(crate) fn text(&self) -> (String, Vec<String>) {
+        // A file that contains only this declaration. `to` is its place there, as field numbers of `descriptor.proto` and indices.
+        let mut file = FileDescriptorProto::default();
+        let (original, from, to): (_, _, &[i32]) = match self {
+            Self::Service(it) => {
+                file.service.push(it.service_descriptor_proto().clone());
+                (it.parent_file(), it.path(), &[6, 0])
+            }
+            Self::Method(it) => {
+                file.service
+                    .push(it.parent_service().service_descriptor_proto().clone());
+                file.service[0].method = vec![it.method_descriptor_proto().clone()];
+                (it.parent_file(), it.path(), &[6, 0, 2, 0])
+            }
+            Self::Message(it) => {
+                file.message_type.push(it.descriptor_proto().clone());
+                (it.parent_file(), it.path(), &[4, 0])
+            }
+            Self::Enum(it) => {
+                file.enum_type.push(it.enum_descriptor_proto().clone());
+                (it.parent_file(), it.path(), &[5, 0])
+            }
+        };
+        let original = original.file_descriptor_proto();
+        let moved = |it: &Location| {
+            Some(Location {
+                path: [to, it.path.strip_prefix(from)?].concat(),
+                ..it.clone()
+            })
+        };
+        let location = original
+            .source_code_info
+            .iter()
+            .flat_map(|info| &info.location)
+            .filter_map(moved)
+            .collect();
+        file.source_code_info = Some(SourceCodeInfo { location });
+        file.package.clone_from(&original.package);
+        let is_head = |line: &&str| {
+            line.is_empty() || line.starts_with("syntax ") || line.starts_with("package ")
+        };
+        (
+            file.package().to_owned(),
+            print(&file)
+                .lines()
+                .skip_while(is_head)
+                .map(|line| line.replace('\t', "  "))
+                .collect(),
+        )
+    }
+}

@@ -1,0 +1,171 @@
+//! [`SchemaArgs`]: `.proto` files and descriptor sets.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use prost::Message as _;
+use prost_types::{FileDescriptorProto, FileDescriptorSet};
+use protox::{
+    Compiler,
+    file::{ChainFileResolver, File, FileResolver, GoogleFileResolver},
+};
+
+use crate::{
+    error::{Error, Result},
+    text,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct SchemaArgs {
+    /// Read the schema from this .proto file instead of the server's reflection
+    #[arg(long, value_name = "FILE", help_heading = "Schema")]
+    proto: Vec<PathBuf>,
+    /// Folder in which imports are found [default: the folders above each file]
+    #[arg(
+        short = 'I',
+        long,
+        value_name = "FOLDER",
+        requires = "proto",
+        help_heading = "Schema"
+    )]
+    import_path: Vec<PathBuf>,
+    /// Read the schema from this descriptor set, as `protoc --include_imports -o FILE` writes it
+    #[arg(
+        long,
+        visible_alias = "protoset",
+        value_name = "FILE",
+        help_heading = "Schema"
+    )]
+    descriptors: Vec<PathBuf>,
+}
+
+impl SchemaArgs {
+    pub(crate) const fn has_files(&self) -> bool {
+        !self.proto.is_empty() || !self.descriptors.is_empty()
+    }
+
+    pub(super) fn read(&self) -> Result<Vec<FileDescriptorProto>> {
+        let mut files = self.compile()?;
+        for path in &self.descriptors {
+            let bytes = fs::File::open(path)
+                .and_then(text::read_bytes)
+                .map_err(|error| Error::file("read", path, error))?;
+            let set = FileDescriptorSet::decode(&*bytes)
+                .ok()
+                .filter(|set| !set.file.is_empty());
+            files.extend(
+                set.ok_or_else(|| {
+                    Error::file(
+                        "read",
+                        path,
+                        "it is not a descriptor set; pass .proto files with --proto",
+                    )
+                })?
+                .file,
+            );
+        }
+        Ok(files)
+    }
+
+    fn compile(&self) -> Result<Vec<FileDescriptorProto>> {
+        let canonical = |path: &PathBuf| {
+            path.canonicalize()
+                .map_err(|error| Error::file("read", path, error))
+        };
+        let roots = self
+            .import_path
+            .iter()
+            .map(canonical)
+            .collect::<Result<Vec<_>>>()?;
+        let mut files = Vec::new();
+        for typed in &self.proto {
+            let below_root = roots
+                .iter()
+                .map(|root| root.join(typed))
+                .find(|path| path.exists());
+            let path = canonical(below_root.as_ref().unwrap_or(typed))?;
+            text::read_file(&path).map_err(|error| {
+                Error::file(
+                    "read",
+                    typed,
+                    format!("{error} (descriptor sets need --descriptors)"),
+                )
+            })?;
+            let folders = Folders(
+                roots
+                    .iter()
+                    .cloned()
+                    .chain(path.ancestors().skip(1).map(Path::to_owned))
+                    .collect(),
+            );
+            let mut resolver = ChainFileResolver::new();
+            resolver.add(GoogleFileResolver::new());
+            resolver.add(folders.clone());
+            let mut compiler = Compiler::with_file_resolver(resolver);
+            // The `Debug` form contains the line and the column.
+            compiler
+                .include_imports(true)
+                .include_source_info(true)
+                .open_file(&path)
+                .map_err(|error| {
+                    let advice = if error.is_file_not_found() {
+                        "; name its folder with -I"
+                    } else {
+                        ""
+                    };
+                    Error::file("read", typed, format!("{error:?}{advice}"))
+                })?;
+            // Files are named by their path, since two files may be imported under one name, or one file under two names.
+            let rename = |name: &mut String| {
+                if let Some(path) = folders
+                    .find(name)
+                    .filter(|_| !name.starts_with("google/protobuf/"))
+                {
+                    *name = path.display().to_string();
+                }
+            };
+            for mut file in compiler.file_descriptor_set().file {
+                file.name
+                    .iter_mut()
+                    .chain(&mut file.dependency)
+                    .for_each(rename);
+                files.push(file);
+            }
+        }
+        Ok(files)
+    }
+}
+
+/// Finds a file in the first folder that has it.
+#[derive(Clone)]
+struct Folders(Vec<PathBuf>);
+
+impl Folders {
+    fn find(&self, name: &str) -> Option<PathBuf> {
+        self.0
+            .iter()
+            .find_map(|folder| folder.join(name).canonicalize().ok())
+    }
+}
+
+impl FileResolver for Folders {
+    fn resolve_path(&self, path: &Path) -> Option<String> {
+        let names = self
+            .0
+            .iter()
+            .filter_map(|folder| path.strip_prefix(folder).ok()?.to_str());
+        names
+            .map(str::to_owned)
+            .find(|name| self.find(name).is_some_and(|found| found == path))
+    }
+
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        let path = self
+            .find(name)
+            .ok_or_else(|| protox::Error::file_not_found(name))?;
+        File::from_source(name, &text::read_file(&path).map_err(protox::Error::new)?)
+    }
+}

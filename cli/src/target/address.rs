@@ -1,0 +1,64 @@
+//! [`Address`]: a target that is not a saved name.
+
+use blixard_rpc::transport::{
+    grpc::GrpcPeer,
+    iroh::{EndpointId, IrohPeer, RelayUrl},
+};
+
+use crate::{
+    error::{Error, Result},
+    text::pasted,
+};
+
+#[derive(Clone, Debug)]
+pub(crate) enum Address {
+    Iroh(IrohPeer),
+    Grpc(GrpcPeer),
+}
+
+impl Address {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        let text = pasted(text);
+        if text.contains("://") || text.starts_with("unix:") {
+            return text.parse().map(Self::Grpc).map_err(Error::rejected);
+        }
+        // Mail and chat programs break long lines.
+        let joined = text
+            .split_whitespace()
+            .collect::<String>()
+            .to_ascii_lowercase();
+        joined.parse().map(Self::Iroh).map_err(|_| {
+            // A password must not appear in logs.
+            let text = text.rsplit('@').next().unwrap_or_default();
+            Error::usage(if text.contains(':') {
+                format!("`{text}` has no scheme; write http://{text}, or https://{text} for TLS")
+            } else if joined.starts_with("endpoint") {
+                "the ticket is incomplete or was changed; copy the whole line that the server prints".to_owned()
+            } else if text.is_empty() {
+                "the target is empty; pass a ticket, a key, an address or a saved name".to_owned()
+            } else if text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                NOT_A_KEY.to_owned()
+            } else {
+                format!("`{text}` is not a ticket, a key, or an address such as http://localhost:50051 or unix:/run/server.sock")
+            })
+        })
+    }
+}
+
+pub(crate) fn parse_key(text: &str) -> Result<EndpointId, &'static str> {
+    pasted(text)
+        .to_ascii_lowercase()
+        .parse()
+        .map_err(|_| NOT_A_KEY)
+}
+
+pub(crate) fn parse_relay(text: &str) -> Result<RelayUrl, &'static str> {
+    let url = pasted(text)
+        .parse()
+        .ok()
+        .filter(|url: &RelayUrl| ["http", "https"].contains(&url.scheme()));
+    url.ok_or("expected a URL such as https://relay.example.org")
+}
+
+const NOT_A_KEY: &str =
+    "this is not a public key; copy all 64 hexadecimal digits that `blixard key show` prints";

@@ -1,0 +1,191 @@
+//! [`Remote`]: a target, and the sockets and connections to reach it.
+
+use std::{path::PathBuf, time::Duration};
+
+use blixard_rpc::{
+    Channel, Code, Connect, Pool, PoolConfig, PooledChannel, Reach, Relay,
+    transport::{
+        grpc::GrpcConnector,
+        iroh::{Endpoint, IrohConnection, IrohConnector, SecretKey},
+    },
+};
+use clap::Args;
+use iroh::TransportAddr;
+use tokio::time::timeout;
+
+use super::{
+    address::Address,
+    credentials::{Credentials, read_key},
+    saved::Saved,
+};
+use crate::{
+    duration,
+    error::{Error, Exit, Result},
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct TargetArgs {
+    /// Ticket, key, http://, https:// or unix: address, or saved name
+    #[arg(required = true)]
+    pub(crate) target: Option<String>,
+    #[command(flatten)]
+    pub(crate) credentials: Credentials,
+    /// Time limit for connecting
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration::parse, help_heading = "Connection")]
+    pub(crate) connect_timeout: Duration,
+    /// Read host:port as http://host:port, as grpcurl does
+    #[arg(long, help_heading = "Connection")]
+    plaintext: bool,
+}
+
+impl TargetArgs {
+    /// Returns the address, and the credentials of the arguments and of the saved target.
+    pub(crate) fn resolve(&self) -> Result<(Address, Credentials)> {
+        let Saved {
+            mut target,
+            credentials,
+        } = Saved::resolve(self.target.as_deref().unwrap_or_default())?;
+        if self.plaintext
+            && target.contains(':')
+            && !target.contains("://")
+            && !target.starts_with("unix:")
+        {
+            target.insert_str(0, "http://");
+        }
+        let (address, credentials) = (
+            Address::parse(&target)?,
+            self.credentials.clone().or(credentials),
+        );
+        if credentials.has_tls() && !matches!(&address, Address::Grpc(peer) if peer.is_tls()) {
+            return Err(Error::usage(
+                "--cacert, --cert and --servername need an https:// address",
+            ));
+        }
+        Ok((address, credentials))
+    }
+
+    /// Opens the sockets for the target, without connecting.
+    pub(crate) async fn open(&self) -> Result<Remote> {
+        let (address, credentials) = self.resolve()?;
+        Ok(Remote(match address {
+            Address::Iroh(peer) => {
+                let key_file = credentials.key_path();
+                let key = key_file
+                    .as_deref()
+                    .map_or_else(|| Ok(SecretKey::generate()), read_key)?;
+                let endpoint = Reach::of(peer.address())
+                    .endpoint()
+                    .secret_key(key)
+                    .bind()
+                    .await;
+                let endpoint = endpoint.map_err(|error| {
+                    Error::failed(format!("cannot open a UDP socket: {error:#}"))
+                })?;
+                let connector =
+                    IrohConnector::new(endpoint.clone()).connect_timeout(self.connect_timeout);
+                Transport::Iroh {
+                    channel: self.pooled(connector.clone(), peer),
+                    connector,
+                    endpoint,
+                    key_file,
+                }
+            }
+            Address::Grpc(peer) => {
+                let mut connector = GrpcConnector::new().connect_timeout(self.connect_timeout);
+                if peer.is_tls() {
+                    connector = connector.tls(credentials.tls()?);
+                }
+                Transport::Grpc(self.pooled(connector, peer))
+            }
+        }))
+    }
+
+    fn pooled<C: Connect>(&self, connector: C, peer: C::Peer) -> PooledChannel<C> {
+        let mut config = PoolConfig {
+            connect_timeout: self.connect_timeout,
+            ..PoolConfig::default()
+        };
+        config.backoff.longest = MAX_BACKOFF;
+        Pool::with_config(connector, config)
+            .without_retries()
+            .channel(peer)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Remote(pub(crate) Transport);
+
+#[derive(Debug)]
+pub(crate) enum Transport {
+    Iroh {
+        channel: PooledChannel<IrohConnector>,
+        connector: IrohConnector,
+        endpoint: Endpoint,
+        /// `None` for a temporary key.
+        key_file: Option<PathBuf>,
+    },
+    Grpc(PooledChannel<GrpcConnector>),
+}
+
+impl Remote {
+    /// Returns a channel for calls by path, which reconnects on its own.
+    pub(crate) fn channel(&self) -> Channel {
+        match &self.0 {
+            Transport::Iroh { channel, .. } => Channel::new(Relay::new(channel.clone())),
+            Transport::Grpc(channel) => Channel::new(Relay::new(channel.clone())),
+        }
+    }
+
+    /// Waits for a connection.
+    pub(crate) async fn ready(&self) -> Result<()> {
+        let ready = match &self.0 {
+            Transport::Iroh { channel, .. } => channel.ready().await,
+            Transport::Grpc(channel) => channel.ready().await,
+        };
+        ready.map_err(|status| Error {
+            exit: Exit::Unreachable,
+            ..status.into()
+        })
+    }
+
+    /// Adds the next step to errors that the connection or the key has caused.
+    pub(crate) fn advise(&self, mut error: Error) -> Error {
+        error.message += match (error.code, &self.0) {
+            (Some(Code::Unavailable), _) if error.exit == Exit::Unreachable => {
+                " (`blixard doctor` checks each step)"
+            }
+            (
+                Some(Code::PermissionDenied | Code::Unauthenticated),
+                Transport::Iroh { key_file: None, .. },
+            ) => {
+                " (the call had a temporary key; pass --key-file, or run `blixard key new` and have that key allowed)"
+            }
+            _ => "",
+        };
+        error
+    }
+
+    /// Tells the server that the connections end, so that it cancels the calls in flight at once.
+    pub(crate) async fn close(&self) {
+        if let Transport::Iroh { endpoint, .. } = &self.0 {
+            let _ = timeout(CLOSE_TIME, endpoint.close()).await;
+        }
+    }
+}
+
+/// Returns `direct` or `relayed`, and the address that a connection uses at the moment.
+pub(crate) fn path_of(connection: &IrohConnection) -> (&'static str, String) {
+    let paths = connection.link().connection().paths();
+    let path = paths.iter().min_by_key(|path| !path.is_selected());
+    match path.as_ref().map(|path| path.remote_addr()) {
+        Some(TransportAddr::Ip(address)) => ("direct", address.to_string()),
+        Some(TransportAddr::Relay(url)) => ("relayed", url.to_string()),
+        _ => ("unknown", String::new()),
+    }
+}
+
+/// Longest pause between attempts to connect. A proxy has only one server, and should find it soon after a restart.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Time to send the last packet. The server's confirmation is not needed.
+const CLOSE_TIME: Duration = Duration::from_millis(20);

@@ -1,0 +1,220 @@
+//! [`Targets`]: the file `targets.toml`, which has a table for each saved name.
+
+use std::{
+    env,
+    fmt::Display,
+    fs::{self, File},
+    io::{self, ErrorKind, Write as _},
+    path::{Path, PathBuf, absolute},
+};
+
+use toml_edit::{DocumentMut, Table, TomlError, value};
+
+use super::{address::Address, credentials::Credentials, folder::folder};
+use crate::{
+    error::{Error, Result},
+    names, text,
+};
+
+/// A target and the credentials for it.
+#[derive(Debug)]
+pub(crate) struct Saved {
+    pub(crate) target: String,
+    pub(crate) credentials: Credentials,
+}
+
+impl Saved {
+    /// Looks up a name. Any other text is the target itself.
+    pub(crate) fn resolve(text: &str) -> Result<Self> {
+        let text = text::pasted(text);
+        if is_name(text) {
+            return Targets::read()?.get(text);
+        }
+        Ok(Self {
+            target: text.to_owned(),
+            credentials: Credentials::default(),
+        })
+    }
+}
+
+/// Content of the file. Changes keep its comments and the other targets.
+#[derive(Debug)]
+pub(crate) struct Targets {
+    path: PathBuf,
+    document: DocumentMut,
+}
+
+impl Targets {
+    pub(crate) fn read() -> Result<Self> {
+        let path = folder()?.join("targets.toml");
+        let text = match text::read_file(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {
+                String::new()
+            }
+            text => text.map_err(|error| Error::file("read", &path, error))?,
+        };
+        let document = text.parse().map_err(|error: TomlError| {
+            let before = text
+                .get(..error.span().map_or(0, |span| span.start))
+                .unwrap_or_default();
+            Error::file(
+                "read",
+                &path,
+                format!(
+                    "line {}: {}; correct this line",
+                    before.split('\n').count(),
+                    error.message()
+                ),
+            )
+        })?;
+        Ok(Self { path, document })
+    }
+
+    /// Changes the file. Concurrent changes wait for each other, and a crash leaves the old or the new content.
+    pub(crate) fn change(change: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let folder = folder()?;
+        let lock = fs::create_dir_all(&folder).and_then(|()| File::create(folder.join(".lock")));
+        let _lock = lock
+            .and_then(|lock| lock.lock().map(|()| lock))
+            .map_err(|error| Error::file("write into", &folder, error))?;
+        let mut targets = Self::read()?;
+        change(&mut targets)?;
+        targets
+            .write()
+            .map_err(|error| Error::file("write", &targets.path, error))
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.document
+            .iter()
+            .map(|(name, _)| name.to_owned())
+            .collect()
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<Saved> {
+        let wrong = |why: &dyn Display| Error::file(&format!("read [{name}] in"), &self.path, why);
+        let incomplete =
+            || wrong(&"expected a table with a line such as target = \"http://localhost:50051\"");
+        let table = self.document.get(name).ok_or_else(|| self.unknown(name))?;
+        let (mut target, mut credentials) = (None, Credentials::default());
+        for (key, item) in table.as_table_like().ok_or_else(incomplete)?.iter() {
+            let text = item
+                .as_str()
+                .ok_or_else(|| wrong(&format!("write the value of `{key}` in quotes")))?;
+            let file = credentials
+                .files()
+                .into_iter()
+                .find(|(known, _)| *known == key);
+            match (key, file) {
+                ("target", _) => target = Some(text.to_owned()),
+                ("servername", _) => credentials.servername = Some(text.to_owned()),
+                (_, Some((_, file))) => *file = Some(self.file(text)),
+                _ => {
+                    return Err(wrong(&format!(
+                        "`{key}` is unknown; allowed are target, key_file, cacert, cert, cert_key and servername"
+                    )));
+                }
+            }
+        }
+        let target = target.ok_or_else(incomplete)?;
+        Address::parse(&target).map_err(|error| wrong(&error.message))?;
+        Ok(Saved {
+            target,
+            credentials,
+        })
+    }
+
+    pub(crate) fn insert(&mut self, name: &str, mut saved: Saved) -> Result<()> {
+        if !is_name(name) {
+            return Err(Error::usage(format!(
+                "a name has at most {MAX_NAME_CHARS} letters, digits, `-`, `_` and `.`; write `blixard target add NAME TARGET`"
+            )));
+        }
+        let mut table = Table::new();
+        table["target"] = value(match Address::parse(&saved.target)? {
+            Address::Grpc(peer) => match peer.unix_path() {
+                Some(path) => format!("unix:{}", absolute_text(path)?),
+                None => peer.to_string(),
+            },
+            Address::Iroh(_) => saved.target.split_whitespace().collect(),
+        });
+        for (key, path) in saved.credentials.files() {
+            if let Some(path) = path {
+                path.metadata()
+                    .map_err(|error| Error::file("read", path, error))?;
+                table[key] = value(absolute_text(path)?);
+            }
+        }
+        table.extend(
+            saved
+                .credentials
+                .servername
+                .map(|name| ("servername", name)),
+        );
+        if let Some(old) = self.document.get(name).and_then(|old| old.as_table()) {
+            *table.decor_mut() = old.decor().clone();
+        }
+        self.document[name] = table.into();
+        Ok(())
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Result<()> {
+        self.document
+            .remove(name)
+            .map(drop)
+            .ok_or_else(|| self.unknown(name))
+    }
+
+    fn unknown(&self, name: &str) -> Error {
+        let advice = "a target is a whole ticket, a key, an address such as http://localhost:50051, or a name in `blixard target ls`";
+        names::unknown("saved target", name, &self.names(), advice)
+    }
+
+    /// Resolves a path that is relative to the file or to the home folder.
+    fn file(&self, text: &str) -> PathBuf {
+        match text.strip_prefix("~/").zip(env::home_dir()) {
+            Some((rest, home)) => home.join(rest),
+            None => self.path.with_file_name("").join(text),
+        }
+    }
+
+    fn write(&self) -> io::Result<()> {
+        // The file may be a link into a repository of configuration files.
+        let path = self
+            .path
+            .canonicalize()
+            .unwrap_or_else(|_| self.path.clone());
+        let draft = path.with_added_extension("new");
+        let mut options = File::options();
+        // A ticket is sufficient to call a server that does not restrict its callers.
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(&draft)?;
+        file.write_all(self.document.to_string().as_bytes())?;
+        file.sync_all()?;
+        fs::rename(draft, path)
+    }
+}
+
+fn absolute_text(path: &Path) -> Result<String> {
+    let absolute = absolute(path).map_err(|error| Error::file("save", path, error))?;
+    absolute
+        .into_os_string()
+        .into_string()
+        .map_err(|_| Error::file("save", path, "its name is not UTF-8"))
+}
+
+fn is_name(text: &str) -> bool {
+    text.starts_with(char::is_alphanumeric)
+        && text.chars().count() <= MAX_NAME_CHARS
+        && text
+            .chars()
+            .all(|c| c.is_alphanumeric() || "-_.".contains(c))
+}
+
+/// Shorter than all keys and tickets.
+const MAX_NAME_CHARS: usize = 40;

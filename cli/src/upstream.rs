@@ -1,0 +1,46 @@
+//! Log lines about the server to which `proxy` and `expose` forward calls.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use blixard_rpc::{
+    Channel, Code, Dispatch, Layer as _,
+    middleware::{Next, from_fn},
+    status::OneLine,
+};
+
+/// Logs when the server is unavailable.
+pub(crate) fn logged(channel: Channel) -> impl Dispatch {
+    let log = Arc::new(RareWarning::default());
+    let layer = from_fn(move |request, next: Next| {
+        let log = Arc::clone(&log);
+        async move {
+            next.run(request).await.inspect_err(|status| {
+                if status.code() == Code::Unavailable {
+                    log.warn("calls fail", status.message());
+                }
+            })
+        }
+    });
+    layer.layer(channel)
+}
+
+pub(crate) fn warn(event: &str, reason: &str) {
+    tracing::warn!("{event}: {}", OneLine(reason));
+}
+
+/// A warning that callers can cause. It appears at most every ten seconds.
+#[derive(Debug, Default)]
+pub(crate) struct RareWarning(Mutex<Option<Instant>>);
+
+impl RareWarning {
+    pub(crate) fn warn(&self, event: &str, reason: &str) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(10)) {
+            *last = Some(Instant::now());
+            warn(event, reason);
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! Converts between protobuf messages and [canonical proto3 JSON](https://protobuf.dev/programming-guides/json/), through descriptors.
+//!
+//! ```
+//! use blixard_rpc::{Result, iroh_service, transcode::{Transcoder, descriptors, find_method}};
+//!
+//! #[iroh_service(package = "demo.v1")]
+//! trait Greeter {
+//!     async fn greet(&self, name: String) -> Result<String>;
+//! }
+//!
+//! let pool = descriptors(&[GreeterService::descriptor()])?;
+//! let greet = find_method(&pool, "/demo.v1.Greeter/Greet").unwrap();
+//! let requests = Transcoder::new(greet.input());
+//! let message = requests.to_protobuf(br#"{"name": "Ada"}"#)?;
+//! assert_eq!(requests.to_json(message)?, r#"{"name":"Ada"}"#);
+//! # Ok::<_, blixard_rpc::Status>(())
+//! ```
+
+mod cost;
+mod explain;
+mod pool;
+mod transcoder;
+
+pub use pool::{descriptors, find_method};
+pub use prost_reflect;
+pub use transcoder::{MAX_JSON_BYTES, Transcoder};

@@ -1,0 +1,173 @@
+//! [`Server`]: answers one request.
+
+use std::error::Error as StdError;
+
+use bytes::Bytes;
+use http::{
+    HeaderValue, Method, StatusCode,
+    header::{ALLOW, CONTENT_TYPE},
+};
+use http_body::Body as HttpBody;
+
+use super::{
+    format::Format,
+    request::{Messages, translate},
+    response::ConnectBody,
+    schema::ConnectProtocol,
+};
+use crate::{
+    call::{Body, Peer},
+    code::Code,
+    method::{MAX_MESSAGE_BYTES, Shape},
+    server::Router,
+    status::{Result, Status},
+    transcode::{MAX_JSON_BYTES, Transcoder},
+    transport::grpc::{
+        admission::ClientAccounts,
+        http2::MayStall,
+        protocol::{Inbound, headers::is_grpc},
+        server::{
+            call::{Incoming, MessageOptions, Refusal, dispatched, is_critical},
+            web::Origins,
+        },
+    },
+};
+
+/// Returns whether a request that is not gRPC-Web belongs to the Connect protocol. This includes mistakes, which receive an explanation.
+pub(crate) fn is_meant<B>(request: &http::Request<B>) -> bool {
+    !is_grpc(request.headers().get(CONTENT_TYPE))
+}
+
+/// The parts of a server and of a connection that a call needs.
+pub(crate) struct Server<'a> {
+    pub(crate) protocol: &'a ConnectProtocol,
+    pub(crate) origins: &'a Origins,
+    pub(crate) router: &'a Router,
+    pub(crate) options: &'a MessageOptions,
+    pub(crate) accounts: &'a ClientAccounts,
+    pub(crate) peer: &'a Peer,
+}
+
+impl Server<'_> {
+    /// Answers a request. `refused` resolves if the server has no room for the call, or aborts it.
+    pub(crate) async fn answer<B>(
+        self,
+        mut request: http::Request<B>,
+        refused: impl Future<Output = Status>,
+    ) -> http::Response<ConnectBody>
+    where
+        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        let Some(page) = self.origins.admit(request.headers_mut()) else {
+            return ConnectBody::error(
+                StatusCode::FORBIDDEN,
+                &Status::permission_denied("pages of this origin may not call the server"),
+            );
+        };
+        let mut response = match Format::of(request.headers()) {
+            _ if request.method() != Method::POST => {
+                let status = Status::unknown("call a method with POST /package.Service/Method");
+                let mut response = ConnectBody::error(StatusCode::METHOD_NOT_ALLOWED, &status);
+                response
+                    .headers_mut()
+                    .insert(ALLOW, HeaderValue::from_static("POST"));
+                if request.method() == Method::HEAD {
+                    *response.body_mut() = ConnectBody::default();
+                }
+                response
+            }
+            None => wrong_content_type(),
+            Some(format) => {
+                let answered = tokio::select! {
+                    biased;
+                    status = refused => Err(status),
+                    answered = self.call(format, request) => answered,
+                };
+                answered.unwrap_or_else(|status| ConnectBody::failed(format, &status))
+            }
+        };
+        page.write(response.headers_mut());
+        response
+    }
+
+    async fn call<B>(
+        &self,
+        format: Format,
+        request: http::Request<B>,
+    ) -> Result<http::Response<ConnectBody>>
+    where
+        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        let (mut parts, body) = request.into_parts();
+        let accepted = parts.headers.remove(format.accept_encoding());
+        translate(&mut parts.headers, format)?;
+        let Incoming {
+            mut request,
+            encoding,
+            limit_bytes,
+        } = Incoming::read(self.router, self.options, &parts, self.peer.clone())
+            .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
+
+        let known = request.method.descriptor();
+        // Without a handler, the call still passes the layers, which may hide that the method does not exist.
+        let has_handler = known.is_some() || self.router.has_fallback();
+        let json = (format.is_json && has_handler)
+            .then(|| self.protocol.describe(self.router, &request.method))
+            .transpose()?;
+        let is_stream = known.map(|method| method.shape != Shape::Unary);
+        let is_stream = is_stream.or_else(|| {
+            json.as_ref()
+                .map(|it| it.is_client_streaming() || it.is_server_streaming())
+        });
+        if is_stream == Some(!format.is_stream)
+            && self.router.permits(self.peer, request.method.path())
+        {
+            return Ok(wrong_content_type());
+        }
+
+        let factor = if format.is_json {
+            MAX_JSON_BYTES / MAX_MESSAGE_BYTES
+        } else {
+            1
+        };
+        let reserve = is_critical(known).then_some(&self.accounts.critical_inbound_bytes);
+        let is_single = known.is_some_and(|method| !method.shape.client_streams());
+        let mut inbound =
+            Inbound::new(body, request.method.clone(), encoding, factor * limit_bytes).charged_to(
+                &self.accounts.inbound_bytes,
+                reserve,
+                is_single,
+            );
+        inbound.may_stall();
+        request.body = Body::stream(Messages {
+            inbound,
+            unframed: (!format.is_stream).then(Vec::new),
+            json: json
+                .as_ref()
+                .map(|method| Transcoder::new(method.input()).ignore_unknown(true)),
+            limit_bytes,
+        });
+        let json = json.map(|method| Transcoder::new(method.output()));
+        let body = ConnectBody::new(
+            json,
+            self.options.response_encoding(accepted.as_ref()),
+            request.deadline,
+        );
+        match dispatched(self.router, request).await {
+            Err(status) if !has_handler && status.code() == Code::Unimplemented => {
+                Ok(ConnectBody::error(StatusCode::NOT_FOUND, &status))
+            }
+            response => Ok(body.respond(format, response?).await),
+        }
+    }
+}
+
+fn wrong_content_type() -> http::Response<ConnectBody> {
+    let status = Status::unknown(
+        "set the content-type to application/json or application/proto; methods with streams need application/connect+json or \
+         application/connect+proto",
+    );
+    ConnectBody::error(StatusCode::UNSUPPORTED_MEDIA_TYPE, &status)
+}

@@ -1,0 +1,17 @@
+//! The server side of the [Connect protocol](https://connectrpc.com/docs/protocol).
+//!
+//! A unary call is a plain HTTP request, whose errors have an HTTP status. Streams use the framing of gRPC, and end with a frame that contains
+//! the status as JSON.
+
+mod call;
+mod error;
+mod format;
+mod request;
+mod response;
+mod schema;
+
+pub(super) use self::{
+    call::{Server, is_meant},
+    response::ConnectBody,
+};
+pub(crate) use schema::ConnectProtocol;
