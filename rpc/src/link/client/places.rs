@@ -51,7 +51,12 @@ impl Places {
 
     /// Returns whether a call is in flight.
     pub(crate) fn is_busy(&self) -> bool {
-        self.taken.load(SeqCst) > 0
+        self.taken() > 0
+    }
+
+    /// Returns the number of calls in flight.
+    pub(crate) fn taken(&self) -> usize {
+        self.taken.load(SeqCst)
     }
 
     /// Returns the limit on concurrent calls.

@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -34,8 +34,8 @@ use crate::{
     transport::grpc::{
         config::KeepAlive,
         http2::{
-            ClientSocket, KeepAliveMonitor, Metered, PingRules, Pump, ReceiveBuffer, RecvBody,
-            Windows, client_builder,
+            ClientSocket, KeepAliveMonitor, LastTurn, Metered, PingRules, Pump, ReceiveBuffer,
+            RecvBody, Windows, client_builder,
         },
         protocol::{
             Outbound,
@@ -463,7 +463,9 @@ where
 {
     let mut connection = pin!(connection);
     let mut windows = Windows::client();
+    let mut turn = LastTurn::default();
     let end = poll_fn(|cx| {
+        ready!(turn.poll(cx, monitor.places.taken()));
         loop {
             let polled = connection.as_mut().poll(cx);
             monitor.receive_buffer.buffer_pending();

@@ -6,6 +6,7 @@ mod receive_buffer;
 mod settings;
 mod stream;
 mod traffic;
+mod turn;
 mod windows;
 
 pub(super) use self::{
@@ -14,5 +15,6 @@ pub(super) use self::{
     settings::{client_builder, server_builder},
     stream::{MayStall, Pump, RecvBody},
     traffic::ClientSocket,
+    turn::LastTurn,
     windows::Windows,
 };

@@ -6,7 +6,7 @@ use std::{
     fmt, io,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
 };
@@ -43,6 +43,8 @@ pub(crate) struct Traffic {
     drained_bytes: AtomicUsize,
     /// Received DATA and HEADERS frames. The counter wraps around.
     messages: AtomicUsize,
+    /// Highest stream with a received DATA or HEADERS frame.
+    newest_stream: AtomicU32,
     /// Whether the socket was full at the last write.
     is_full: AtomicBool,
     /// Whether `h2` may have queued frames because the socket was full.
@@ -110,6 +112,11 @@ impl Traffic {
     /// Returns a number that changes with every received DATA or HEADERS frame.
     pub(crate) fn messages(&self) -> usize {
         self.messages.load(Relaxed)
+    }
+
+    /// Returns whether no request has arrived after the request on this stream.
+    pub(crate) fn is_newest(&self, stream: u32) -> bool {
+        stream >= self.newest_stream.load(Relaxed)
     }
 
     /// Records that the server has accepted a request.
@@ -263,6 +270,9 @@ impl Meter {
             }
             Seen::Message(stream) => {
                 messages += 1;
+                if stream > traffic.newest_stream.load(Relaxed) {
+                    traffic.newest_stream.store(stream, Relaxed);
+                }
                 last.1 = if last.0 == stream { last.1 + 1 } else { 1 };
                 last.0 = stream;
                 if last.1 > 1 {

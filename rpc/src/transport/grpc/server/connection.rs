@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
     time::Duration,
@@ -40,6 +40,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) shared: Arc<ServerState>,
     pub(crate) peer: Peer,
     pub(crate) accounts: Arc<ClientAccounts>,
+    /// Number of calls in flight.
+    pub(crate) calls: AtomicUsize,
     /// Notifies the calls in flight that they are aborted.
     pub(crate) abort: Arc<Notify>,
     #[cfg(feature = "grpc-web")]
@@ -53,6 +55,7 @@ impl ConnectionContext {
             shared: Arc::clone(shared),
             accounts: shared.accounts(&peer),
             peer,
+            calls: AtomicUsize::new(0),
             abort: Arc::default(),
             #[cfg(feature = "grpc-web")]
             drains: AtomicBool::new(false),

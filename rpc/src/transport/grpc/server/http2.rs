@@ -8,7 +8,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    task::Poll,
+    task::{Context, Poll, ready},
 };
 
 use h2::{
@@ -37,7 +37,8 @@ use crate::{
         admission::farewell,
         config::GrpcConfig,
         http2::{
-            KeepAliveMonitor, Metered, Pump, ReceiveBuffer, RecvBody, Windows, server_builder,
+            KeepAliveMonitor, LastTurn, Metered, Pump, ReceiveBuffer, RecvBody, Windows,
+            server_builder,
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
     },
@@ -117,8 +118,12 @@ where
     let mut is_demoted = false;
     let mut closes_idle = false;
     let mut windows = Windows::server(shared.config.max_calls_per_connection);
+    let mut turn = LastTurn::default();
+    // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
+    // once would give each response a write of its own.
+    let mut batch = Vec::new();
     loop {
-        let accepted = poll_fn(|cx| {
+        let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
             receive_buffer.buffer_pending();
             let set = |window_bytes| h2.set_initial_window_size(window_bytes).is_ok();
@@ -133,13 +138,38 @@ where
                 return h2.poll_accept(cx);
             }
             accepted
+        };
+        // Completes without waiting once it has accepted a call, so the other branches never drop a call.
+        let accepted = poll_fn(|cx| {
+            ready!(turn.poll(cx, connection.calls.load(Ordering::Relaxed)));
+            while batch.len() < MAX_BATCH_CALLS {
+                match poll_accept(cx) {
+                    Poll::Ready(Some(Ok((request, respond)))) => {
+                        let is_newest = receive_buffer
+                            .traffic()
+                            .is_newest(respond.stream_id().as_u32());
+                        let request = request.map(|stream| RecvBody::new(stream, receive_buffer));
+                        // Boxed here, since moving the future is expensive.
+                        batch.push(Box::pin(serve_call(
+                            Arc::clone(&connection),
+                            request,
+                            respond,
+                        )));
+                        if is_newest {
+                            break;
+                        }
+                    }
+                    Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(Err(error))),
+                    Poll::Ready(None) => return Poll::Ready(None),
+                    Poll::Pending if batch.is_empty() => return Poll::Pending,
+                    Poll::Pending => break,
+                }
+            }
+            Poll::Ready(Some(Ok(())))
         });
         tokio::select! {
             accepted = accepted => match accepted {
-                Some(Ok((request, respond))) => {
-                    let request = request.map(|stream| RecvBody::new(stream, receive_buffer));
-                    // Boxed here, since moving the future is expensive.
-                    let call = Box::pin(serve_call(Arc::clone(&connection), request, respond));
+                Some(Ok(())) => for call in batch.drain(..) {
                     if let Some(until) = shutdown.on_call() {
                         tokio::spawn(async move {
                             sleep_until(until).await;
@@ -148,7 +178,7 @@ where
                     } else {
                         start(call).await;
                     }
-                }
+                },
                 Some(Err(error)) => {
                     broke(&connection, &error);
                     return true;
@@ -185,6 +215,9 @@ where
         }
     }
 }
+
+/// Maximum number of calls that are started before the first of their responses is written.
+const MAX_BATCH_CALLS: usize = 32;
 
 /// Logs the error of a connection, as a warning if the client exceeded a limit.
 fn broke(connection: &ConnectionContext, error: &h2::Error) {

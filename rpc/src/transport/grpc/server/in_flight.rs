@@ -84,6 +84,7 @@ impl InFlight {
         connection: &Arc<ConnectionContext>,
         path: &str,
     ) -> (Arc<Self>, Option<Status>) {
+        connection.calls.fetch_add(1, Relaxed);
         let (place, refusal) = match Place::take(connection, path) {
             Ok(place) => (Some(place), None),
             Err(status) => (None, Some(status)),
@@ -121,6 +122,7 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
+        self.connection.calls.fetch_sub(1, Relaxed);
         let accounts = &self.connection.accounts;
         match self.place {
             Some(Place::Normal) => accounts.calls.give_back(1),
