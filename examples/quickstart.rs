@@ -2,7 +2,7 @@
 //!
 //! The trait contains one method for each kind of call. Run the client and the server in one process with `cargo run
 //! --example quickstart`. To use two processes, run `-- serve` in one, and `-- call <TICKET> <NAME>` in the other. With
-//! `-- serve <KEY_FILE>`, the ticket stays valid after a restart.
+//! `-- serve <KEY_FILE>`, the ticket stays valid after a restart. `blixard list <TICKET>` and `blixard call` work with it too.
 
 use std::error::Error;
 

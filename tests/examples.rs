@@ -87,6 +87,23 @@ fn protocol() {
 
 #[cfg(feature = "grpc")]
 #[test]
+fn expose() {
+    let python =
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/ci-tools/python/bin/python");
+    let output = run(example("expose").env("PYTHON_WITH_GRPC", &python));
+    assert!(output.contains("tonic over iroh:  Serving"), "{output}");
+    if python.exists() || std::env::var_os("CI").is_some() {
+        assert!(
+            output.contains(r#"Python over iroh: ["k", "e", "y"]"#),
+            "{output}"
+        );
+    } else {
+        eprintln!("skipped: there is no grpcio; `bash .ci/tools` installs it");
+    }
+}
+
+#[cfg(feature = "grpc")]
+#[test]
 fn migration() {
     check(
         "migration",

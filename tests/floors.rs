@@ -42,6 +42,7 @@ fn services_have_no_circular_imports() {
 
 #[test]
 fn programs_have_no_circular_imports() {
+    check_package("cli");
     check_package("examples/node");
     check_package("examples/raft_cluster");
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Memory, Pool, Router,
+    Channel, Memory, Pool, Relay, Router,
     call::{Certificate, Peer},
     codec::Codec,
     link::{
@@ -38,6 +38,7 @@ blixard_rpc::conformance!(grpc, grpc);
 blixard_rpc::conformance!(grpc_secured, grpc_secured);
 blixard_rpc::conformance!(grpc_by_tonic, grpc_by_tonic);
 blixard_rpc::conformance!(grpc_in_tonic, grpc_in_tonic);
+blixard_rpc::conformance!(relayed, relayed);
 blixard_rpc::conformance!(dual, dual);
 blixard_rpc::conformance!(dual_without_iroh, dual_without_iroh);
 blixard_rpc::conformance!(dual_without_grpc, dual_without_grpc);
@@ -99,6 +100,22 @@ async fn grpc(router: Router) -> Connected {
                 .expect("the connection has an address"),
         ),
         ..connected(Channel::new(connection), Box::new(server))
+    }
+}
+
+/// gRPC, a relay, iroh, another relay, and gRPC again, as with `blixard proxy` and `blixard expose`.
+async fn relayed(router: Router) -> Connected {
+    let relay = |to: &Connected| Router::new().fallback(Relay::new(to.channel.clone()));
+    let last = grpc(router).await;
+    let middle = iroh(relay(&last)).await;
+    let first = grpc(relay(&middle)).await;
+    Connected {
+        client: last.client.clone(),
+        ahead_bytes: first.ahead_bytes
+            + middle.ahead_bytes
+            + MAX_CALL_QUEUE_BYTES
+            + last.ahead_bytes,
+        ..connected(first.channel.clone(), Box::new([first, middle, last]))
     }
 }
 

@@ -8,10 +8,11 @@
 //! | 4. [streams] | streams in both directions, and backpressure |
 //! | 5. [errors] | statuses, typed errors, deadlines and retries |
 //! | 6. [middleware] | authorization, limits, metrics and traces |
-//! | 7. [grpc] | gRPC, browsers and other languages |
-//! | 8. [testing] | tests without a network, and mocks |
-//! | 9. [upgrading] | changes of a service while old peers are running |
-//! | 10. [migrating] | tables for users of tonic, tarpc and irpc |
+//! | 7. [grpc] | gRPC, TLS and browsers |
+//! | 8. [other languages](languages) | clients and servers in Python and Node, over iroh |
+//! | 9. [testing] | tests without a network, and mocks |
+//! | 10. [upgrading] | changes of a service while old peers are running |
+//! | 11. [migrating] | tables for users of tonic, tarpc and irpc |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 
@@ -35,6 +36,9 @@ pub mod middleware {}
 
 #[doc = include_str!("../docs/guide/grpc.md")]
 pub mod grpc {}
+
+#[doc = include_str!("../docs/guide/languages.md")]
+pub mod languages {}
 
 #[doc = include_str!("../docs/guide/testing.md")]
 pub mod testing {}

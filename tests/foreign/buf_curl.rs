@@ -13,20 +13,26 @@ use super::program::Server;
 struct Curl {
     buf: PathBuf,
     server: Server,
+    protocol: &'static [&'static str],
 }
 
 impl Curl {
-    async fn start() -> Option<Self> {
+    async fn start(protocol: &'static [&'static str]) -> Option<Self> {
         let buf = find("BUF", "node/node_modules/.bin/buf")?;
         let server = Server::start().await;
-        Some(Self { buf, server })
+        Some(Self {
+            buf,
+            server,
+            protocol,
+        })
     }
 
     /// Calls `path` with these messages in JSON.
     fn run(&self, arguments: &[&str], path: &str, messages: &str) -> Output {
         let mut command = Command::new(&self.buf);
         command
-            .args(["curl", "--protocol", "grpc", "--http2-prior-knowledge"])
+            .arg("curl")
+            .args(self.protocol)
             .args(arguments)
             .arg(format!("http://{}{path}", self.server.address));
         // Without `--data`, `buf curl` does not wait for a message.
@@ -61,7 +67,16 @@ impl Curl {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn buf_curl_calls_by_reflection() {
-    let Some(curl) = Curl::start().await else {
+    check_all(&["--protocol", "grpc", "--http2-prior-knowledge"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn buf_curl_calls_with_its_default_settings() {
+    check_all(&[]).await;
+}
+
+async fn check_all(protocol: &'static [&'static str]) {
+    let Some(curl) = Curl::start(protocol).await else {
         return;
     };
     let check = move || {

@@ -8,6 +8,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use blixard_harness::tools::{find, root};
 use blixard_rpc::{
     Router,
     method::{ServiceDescriptor, file_descriptor_set},
@@ -17,6 +18,42 @@ use blixard_services::health::{HealthService, Reporter};
 use prost::Message as _;
 
 use super::service::{ProbeHandler, ProbeService};
+
+/// Names of the checks that a client in every language must pass.
+pub(super) const CHECKS: &[&str] = &[
+    "unary",
+    "server_streaming",
+    "client_streaming",
+    "bidirectional",
+    "metadata",
+    "deadline",
+    "cancellation",
+    "status",
+    "details",
+    "limits",
+    "compression",
+    "many_at_once",
+    "health",
+];
+
+/// Returns the command for a program in the folder `python`, or `None` if grpcio is not installed.
+pub(super) fn python(name: &str) -> Option<Command> {
+    let mut command = Command::new(find("PYTHON_WITH_GRPC", "python/bin/python")?);
+    // Python writes no cache files next to the sources.
+    command
+        .arg(root().join("tests/foreign/python").join(name))
+        .env("PYTHONDONTWRITEBYTECODE", "1");
+    Some(command)
+}
+
+/// Returns the command for a program in the folder `node`, or `None` if the npm packages are not installed.
+pub(super) fn node(name: &str) -> Option<Command> {
+    let mut command = Command::new("node");
+    command
+        .arg(root().join("tests/foreign/node").join(name))
+        .env("NODE_PACKAGES", find("NODE_PACKAGES", "node")?);
+    Some(command)
+}
 
 /// Returns the services of the test server.
 pub(super) fn services() -> [&'static ServiceDescriptor; 2] {
@@ -41,7 +78,12 @@ impl Server {
         reporter.set_serving(ProbeService::descriptor().name);
         let router: Router = ProbeHandler::default().router().add(reporter.server());
         let server = GrpcServer::new(router).reflection().unwrap();
-        let handle = server.web(origins).bind("127.0.0.1:0").await.unwrap();
+        let handle = server
+            .web(origins)
+            .connect_protocol()
+            .bind("127.0.0.1:0")
+            .await
+            .unwrap();
         Self {
             address: handle.local_addr().unwrap(),
             _reporter: reporter,

@@ -1,20 +1,17 @@
 //! Checks of a server in another language.
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
-use blixard_rpc::{
-    CallOptions, Channel, Code, ResponseMetadata, Streaming, transport::grpc::GrpcConnector,
-};
+use blixard_harness::net::soon;
+use blixard_rpc::{CallOptions, Code, ResponseMetadata, Streaming};
 use blixard_services::health::{Health, HealthCheckRequest, HealthClient, ServingStatus};
-use blixard_tests::net::soon;
 use bytes::Bytes;
 
 use super::service::{DoorError, Mood, Probe, ProbeClient, ProbeService, Sign};
 
 /// Calls a server that implements `foreign.v1.Probe`: every shape of calls, metadata, deadlines, cancellation, statuses and health.
-pub(super) async fn run(address: SocketAddr, language: &str) {
-    let connection = GrpcConnector::new().dial(&address.into()).await.unwrap();
-    let channel = Channel::new(connection);
+pub(super) async fn run(target: &str, language: &str) {
+    let channel = blixard_rpc::connect(target).await.unwrap();
     let probe = ProbeClient::new(channel.clone());
     shapes(&probe, language).await;
     metadata(&probe).await;

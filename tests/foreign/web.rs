@@ -1,4 +1,4 @@
-//! A page in a browser calls our server with gRPC-Web, from another origin.
+//! A page in a browser calls our server with gRPC-Web and the Connect protocol, from another origin.
 
 use std::{
     env, fs,
@@ -45,6 +45,7 @@ async fn a_page_in_a_browser_calls_our_server() {
     let mut command = Command::new(browser);
     command
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
+        .args(["--disable-background-networking", "--disable-component-update"])
         // Chromium needs more shared memory than /dev/shm has in many containers.
         .arg("--disable-dev-shm-usage")
         .arg(format!("--user-data-dir={}", profile.display()))
@@ -60,15 +61,7 @@ async fn a_page_in_a_browser_calls_our_server() {
             .unwrap()
             .lines()
             .collect::<Vec<_>>(),
-        [
-            "ok unary",
-            "ok server_streaming",
-            "ok metadata",
-            "ok deadline",
-            "ok cancellation",
-            "ok status",
-            "ok details"
-        ]
+        ["ok gRPC-Web", "ok Connect JSON", "ok Connect protobuf"]
     );
 }
 
@@ -104,7 +97,7 @@ fn pages(packages: PathBuf, set: PathBuf, report: oneshot::Sender<String>) -> Ro
 fn read(file: &Path) -> Response {
     let kind = match file.extension().and_then(|it| it.to_str()) {
         Some("html") => "text/html",
-        Some("js") => "text/javascript",
+        Some("js" | "mjs") => "text/javascript",
         _ => "application/octet-stream",
     };
     match fs::read(file) {

@@ -1,9 +1,12 @@
 //! `blixard describe`.
 
+use std::{fs, path::PathBuf};
+
 use clap::Args;
+use prost::Message as _;
 
 use crate::{
-    error::Result,
+    error::{Error, Result},
     output::Output,
     schema::{Declaration, Schema, SchemaArgs},
     session::SessionArgs,
@@ -23,6 +26,9 @@ pub(crate) struct Describe {
     /// Name to describe; its package may be left out
     #[arg(required_unless_present_any = ["proto", "descriptors"])]
     name: Option<String>,
+    /// Write the files that declare the name as a descriptor set, for --descriptors and for code generators
+    #[arg(long, visible_alias = "protoset-out", value_name = "FILE")]
+    save: Option<PathBuf>,
     #[command(flatten)]
     schema: SchemaArgs,
 }
@@ -46,10 +52,15 @@ impl Describe {
             .name
             .as_deref()
             .or(self.session.target.target.as_deref());
-        let declarations = schema
-            .declaration(name.unwrap_or_default())
-            .await?
-            .with_types();
+        let declaration = schema.declaration(name.unwrap_or_default()).await?;
+        if let Some(path) = &self.save {
+            let set = declaration.files();
+            fs::write(path, set.encode_to_vec())
+                .map_err(|error| Error::file("write", path, error))?;
+            let names = set.file.iter().map(|file| file.name());
+            return output.result(&names.clone().collect(), names);
+        }
+        let declarations = declaration.with_types();
         let (mut lines, mut current) = (Vec::new(), String::new());
         for (package, text) in declarations.iter().map(Declaration::text) {
             if package != current && !package.is_empty() {

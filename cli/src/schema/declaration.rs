@@ -4,10 +4,12 @@ use std::collections::HashSet;
 
 use blixard_rpc::proto::print;
 use prost_reflect::{
-    DescriptorPool, EnumDescriptor, Kind, MessageDescriptor, MethodDescriptor, ReflectMessage as _,
-    ServiceDescriptor,
+    DescriptorPool, EnumDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor,
+    ReflectMessage as _, ServiceDescriptor,
 };
-use prost_types::{FileDescriptorProto, SourceCodeInfo, source_code_info::Location};
+use prost_types::{
+    FileDescriptorProto, FileDescriptorSet, SourceCodeInfo, source_code_info::Location,
+};
 use serde_json::{Value, json};
 
 #[derive(Clone, Debug)]
@@ -79,6 +81,42 @@ impl Declaration {
         }
     }
 
+    /// Returns the file of the declaration and all files that it imports.
+    pub(crate) fn files(&self) -> FileDescriptorSet {
+        let own = self.file();
+        let (mut names, mut next) = (HashSet::new(), vec![own.clone()]);
+        while let Some(file) = next.pop() {
+            if names.insert(file.name().to_owned()) {
+                next.extend(file.dependencies());
+            }
+        }
+        // Many tools expect each file after its imports.
+        let mut rest: Vec<_> = own
+            .parent_pool()
+            .file_descriptor_protos()
+            .filter(|it| names.contains(it.name()))
+            .collect();
+        let mut set = FileDescriptorSet::default();
+        while !rest.is_empty() {
+            let ready = rest
+                .iter()
+                .position(|file| file.dependency.iter().all(|import| !names.contains(import)));
+            let file = rest.remove(ready.unwrap_or(0));
+            names.remove(file.name());
+            set.file.push(file.clone());
+        }
+        set
+    }
+
+    fn file(&self) -> FileDescriptor {
+        match self {
+            Self::Service(it) => it.parent_file(),
+            Self::Method(it) => it.parent_file(),
+            Self::Message(it) => it.parent_file(),
+            Self::Enum(it) => it.parent_file(),
+        }
+    }
+
     pub(crate) fn json(&self) -> Value {
         let (kind, descriptor) = match self {
             Self::Service(it) => (
@@ -99,26 +137,27 @@ impl Declaration {
     pub(crate) fn text(&self) -> (String, Vec<String>) {
         // A file that contains only this declaration. `to` is its place there, as field numbers of `descriptor.proto` and indices.
         let mut file = FileDescriptorProto::default();
-        let (original, from, to): (_, _, &[i32]) = match self {
+        let (from, to): (_, &[i32]) = match self {
             Self::Service(it) => {
                 file.service.push(it.service_descriptor_proto().clone());
-                (it.parent_file(), it.path(), &[6, 0])
+                (it.path(), &[6, 0])
             }
             Self::Method(it) => {
                 file.service
                     .push(it.parent_service().service_descriptor_proto().clone());
                 file.service[0].method = vec![it.method_descriptor_proto().clone()];
-                (it.parent_file(), it.path(), &[6, 0, 2, 0])
+                (it.path(), &[6, 0, 2, 0])
             }
             Self::Message(it) => {
                 file.message_type.push(it.descriptor_proto().clone());
-                (it.parent_file(), it.path(), &[4, 0])
+                (it.path(), &[4, 0])
             }
             Self::Enum(it) => {
                 file.enum_type.push(it.enum_descriptor_proto().clone());
-                (it.parent_file(), it.path(), &[5, 0])
+                (it.path(), &[5, 0])
             }
         };
+        let original = self.file();
         let original = original.file_descriptor_proto();
         let moved = |it: &Location| {
             Some(Location {

@@ -6,6 +6,8 @@ mod router;
 mod service;
 mod shape;
 
+#[cfg(feature = "grpc-connect")]
+pub(crate) use router::DryRun;
 pub use router::Router;
 pub use service::{Server, Service};
 pub use shape::Call;

@@ -207,6 +207,10 @@ impl fmt::Debug for Router {
     }
 }
 
+/// Extension of a request that passes the layers, and then fails with `INVALID_ARGUMENT` instead of reaching a service.
+#[cfg(feature = "grpc-connect")]
+pub(crate) struct DryRun;
+
 /// The services without layers.
 #[derive(Clone, Default)]
 struct Services {
@@ -278,6 +282,12 @@ impl Services {
 
     /// Returns the channel of the service, and resolves the method of the request.
     fn route(&self, request: &mut Request) -> Result<&Channel> {
+        #[cfg(feature = "grpc-connect")]
+        if request.extension::<DryRun>().is_some() {
+            return Err(crate::status::Status::invalid_argument(
+                "the content type does not suit the method",
+            ));
+        }
         if let Some(fallback) = self.fallback_for(request) {
             return Ok(fallback);
         }

@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 
 // The npm packages are installed in another folder than the sources.
-const require = createRequire(join(process.env.NODE_PACKAGES, "package.json"));
+export const require = createRequire(join(process.env.NODE_PACKAGES, "package.json"));
 export const grpc = require("@grpc/grpc-js");
 const loader = require("@grpc/proto-loader");
 const protobuf = require("protobufjs");

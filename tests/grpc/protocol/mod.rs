@@ -2,9 +2,11 @@
 
 mod compression;
 mod conformance;
+mod connect;
 mod late_headers;
 mod message_size;
 mod method_deadline;
 mod reflection;
 mod tower_services;
+mod transcode;
 mod web;

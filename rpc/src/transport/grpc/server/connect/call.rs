@@ -16,10 +16,10 @@ use super::{
     schema::ConnectProtocol,
 };
 use crate::{
-    call::{Body, Peer},
+    call::{Body, Peer, Request},
     code::Code,
     method::{MAX_MESSAGE_BYTES, Shape},
-    server::Router,
+    server::{DryRun, Router},
     status::{Result, Status},
     transcode::{MAX_JSON_BYTES, Transcoder},
     transport::grpc::{
@@ -111,21 +111,27 @@ impl Server<'_> {
             .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
 
         let known = request.method.descriptor();
-        // Without a handler, the call still passes the layers, which may hide that the method does not exist.
-        let has_handler = known.is_some() || self.router.has_fallback();
-        let json = (format.is_json && has_handler)
+        let json = format
+            .is_json
             .then(|| self.protocol.describe(self.router, &request.method))
-            .transpose()?;
-        let is_stream = known.map(|method| method.shape != Shape::Unary);
-        let is_stream = is_stream.or_else(|| {
-            json.as_ref()
-                .map(|it| it.is_client_streaming() || it.is_server_streaming())
-        });
-        if is_stream == Some(!format.is_stream)
-            && self.router.permits(self.peer, request.method.path())
-        {
-            return Ok(wrong_content_type());
-        }
+            .transpose();
+        let described = json.as_ref().ok().and_then(Option::as_ref);
+        let is_stream = known
+            .map(|method| method.shape != Shape::Unary)
+            .or_else(|| described.map(|it| it.is_client_streaming() || it.is_server_streaming()));
+        let json = match json {
+            _ if is_stream == Some(!format.is_stream) => {
+                return self.reject(request, wrong_content_type()).await;
+            }
+            Ok(json) => json,
+            // The router reports the unknown method.
+            Err(_) if known.is_none() && !self.router.has_fallback() => None,
+            Err(status) => {
+                return self
+                    .reject(request, ConnectBody::failed(format, &status))
+                    .await;
+            }
+        };
 
         let factor = if format.is_json {
             MAX_JSON_BYTES / MAX_MESSAGE_BYTES
@@ -156,10 +162,27 @@ impl Server<'_> {
             request.deadline,
         );
         match dispatched(self.router, request).await {
-            Err(status) if !has_handler && status.code() == Code::Unimplemented => {
+            Err(status)
+                if known.is_none()
+                    && !status.was_accepted()
+                    && status.code() == Code::Unimplemented =>
+            {
                 Ok(ConnectBody::error(StatusCode::NOT_FOUND, &status))
             }
             response => Ok(body.respond(format, response?).await),
+        }
+    }
+
+    /// Returns `response` if the layers admit the call. Other callers must not learn which methods exist.
+    async fn reject(
+        &self,
+        mut request: Request,
+        response: http::Response<ConnectBody>,
+    ) -> Result<http::Response<ConnectBody>> {
+        request.set_extension(DryRun);
+        match dispatched(self.router, request).await {
+            Err(status) if status.code() != Code::InvalidArgument => Err(status),
+            _ => Ok(response),
         }
     }
 }

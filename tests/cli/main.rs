@@ -1,0 +1,19 @@
+//! Runs the program `blixard` against real servers and clients. `bash .ci/tools` installs those of other languages.
+
+#![cfg(unix)]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod calls;
+mod diagnosis;
+mod files;
+mod forwarding;
+mod guide;
+#[allow(dead_code, reason = "these tests have their own server")]
+#[path = "../foreign/program.rs"]
+mod program;
+#[path = "../foreign/server_checks.rs"]
+mod server_checks;
+#[path = "../foreign/service.rs"]
+mod service;
+mod stock;
+mod user;

@@ -1,0 +1,119 @@
+//! Conversion between protobuf and JSON: canonical forms, explanations of mistakes, and limits.
+
+use blixard_rpc::{
+    Code,
+    transcode::{Transcoder, prost_reflect::DescriptorPool},
+};
+use prost::Message as _;
+
+fn transcoder(name: &str) -> Transcoder {
+    let source = r#"
+        syntax = "proto3";
+        import "google/protobuf/any.proto";
+        import "google/protobuf/duration.proto";
+        enum Mood { CALM = 0; KIND = 1; }
+        message All {
+            repeated All more = 1; int64 big_number = 2; bytes data = 3; Mood mood = 4; map<uint32, Mood> moods = 5;
+            google.protobuf.Duration within = 6; google.protobuf.Any any = 7; double ratio = 8; All next = 9;
+        }"#;
+    let mut pool = DescriptorPool::global();
+    pool.add_file_descriptor_proto(
+        protox::file::File::from_source("all.proto", source)
+            .unwrap()
+            .into(),
+    )
+    .unwrap();
+    Transcoder::new(pool.get_message_by_name(name).unwrap())
+}
+
+#[test]
+fn all_spellings_result_in_canonical_json() {
+    let all = transcoder("All");
+    let json = r#"{"big_number": 9007199254740993, "data": "_w", "mood": 1, "within": "1.5s", "ratio": "NaN", "more": null,
+                   "any": {"mood": "KIND", "@type": "type.googleapis.com/All"}}"#;
+    assert_eq!(
+        all.to_json(all.to_protobuf(json.as_bytes()).unwrap())
+            .unwrap(),
+        r#"{"bigNumber":"9007199254740993","data":"/w==","mood":"KIND","within":"1.500s","any":{"@type":"type.googleapis.com/All","mood":"KIND"},"ratio":"NaN"}"#
+    );
+}
+
+#[test]
+fn mistakes_name_the_field_and_the_allowed_values() {
+    for (json, place, allowed) in [
+        (
+            r#"{"more": [{}, {"mood": "SAD"}]}"#,
+            "field `more[1].mood`",
+            "one of CALM, KIND",
+        ),
+        (
+            r#"{"next": {"mod": 1}}"#,
+            "field `next`: unrecognized field name 'mod'",
+            "the fields more, bigNumber, data",
+        ),
+        (
+            r#"{"moods": {"1": true}}"#,
+            "field `moods.1`",
+            "one of CALM, KIND",
+        ),
+        (
+            r#"{"moods": {"a": 1}}"#,
+            "field `moods`",
+            "each key an integer from 0 to 4294967295",
+        ),
+        (r#"{"more": {}}"#, "field `more`", "a list"),
+        (
+            r#"{"big_number": 1.5}"#,
+            "field `big_number`",
+            "an integer from -9223372036854775808",
+        ),
+        (r#"{"data": "not base64!"}"#, "field `data`", "base64"),
+        (r#"{"within": 5}"#, "field `within`", "\"1.5s\""),
+        (r#"{"any": {}}"#, "field `any`", "@type"),
+        ("7", "All", "an object"),
+        ("{} {}", "the message is not valid JSON", "column 4"),
+    ] {
+        let status = transcoder("All").to_protobuf(json.as_bytes()).unwrap_err();
+        let message = status.message();
+        assert!(
+            status.code() == Code::InvalidArgument
+                && message.starts_with(place)
+                && message.contains(allowed),
+            "{json}: {status}"
+        );
+    }
+}
+
+#[test]
+fn hostile_messages_exhaust_neither_the_stack_nor_the_memory() {
+    let all = transcoder("All");
+    let nested = |levels| format!("{}{{}}{}", r#"{"next":"#.repeat(levels), "}".repeat(levels));
+    assert_eq!(
+        all.to_json(all.to_protobuf(nested(99).as_bytes()).unwrap())
+            .unwrap(),
+        nested(99)
+    );
+
+    let wrap = |value, _| {
+        prost_types::Any {
+            type_url: "type.googleapis.com/google.protobuf.Any".into(),
+            value,
+        }
+        .encode_to_vec()
+    };
+    for status in [
+        all.to_protobuf(nested(100).as_bytes()).unwrap_err(),
+        all.to_protobuf(format!(r#"{{"more":[{}{{}}]}}"#, "{},".repeat(1_000_000)).as_bytes())
+            .unwrap_err(),
+        all.to_json([10, 0].repeat(1_000_000).into()).unwrap_err(),
+        transcoder("google.protobuf.Any")
+            .to_json((0..5000).fold(Vec::new(), wrap).into())
+            .unwrap_err(),
+    ] {
+        assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+    }
+    assert_eq!(
+        all.to_json(vec![10, 5].into()).unwrap_err().code(),
+        Code::Internal
+    );
+}
