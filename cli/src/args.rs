@@ -49,9 +49,10 @@ impl Cli {
     }
 }
 
-/// Accepts the flags of grpcurl in its own spelling, such as `-max-time`.
+/// Accepts the flags of grpcurl in its own spelling, such as `-max-time`. Errors then name unsupported flags in full.
 fn with_two_dashes(argument: OsString) -> OsString {
-    const FLAGS: &str = "cacert cert connect-timeout emit-defaults import-path max-time plaintext proto protoset servername";
+    const FLAGS: &str = "authority cacert cert connect-timeout emit-defaults format help import-path insecure key max-time msg-template plaintext \
+                         proto protoset protoset-out rpc-header servername unix";
     let flag = argument.to_str().and_then(|it| it.strip_prefix('-'));
     match flag.filter(|flag| {
         FLAGS

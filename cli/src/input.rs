@@ -89,7 +89,7 @@ impl Input {
         };
         Error::usage(match self {
             _ if error.is_io() => format!("cannot read JSON from {name}: {error}"),
-            Self::Argument(path) if PathBuf::from(path).is_file() => {
+            Self::Argument(path) if path.ends_with(".json") || PathBuf::from(path).is_file() => {
                 format!("the request is not JSON; to send this file, write @{path}")
             }
             _ => format!(

@@ -13,8 +13,9 @@ mod target;
 mod text;
 mod upstream;
 
-use std::{io, process::ExitCode};
+use std::{env, io, process::ExitCode, thread::available_parallelism};
 
+use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::EnvFilter;
 
 use crate::{args::Cli, error::Error, output::Output};
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
         .init();
 
     // The command runs on this thread. Connections have their own threads, and stay alive while the reader of the output pauses.
-    let runtime = tokio::runtime::Runtime::new()
+    let runtime = runtime(cli.command.is_server())
         .map_err(|error| Error::failed(format!("cannot start: {error}")));
     let result = runtime.and_then(|runtime| {
         let result = runtime.block_on(cli.command.run(output));
@@ -49,4 +50,13 @@ fn main() -> ExitCode {
             ExitCode::from(error.exit as u8)
         }
     }
+}
+
+fn runtime(is_server: bool) -> io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    // A forwarder shares the machine with its clients or its server. With fewer threads, more calls share a write.
+    if is_server && env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)));
+    }
+    builder.enable_all().build()
 }

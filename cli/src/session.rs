@@ -27,6 +27,7 @@ pub(crate) struct SessionArgs {
         short = 'H',
         long = "header",
         visible_alias = "metadata",
+        alias = "rpc-header",
         value_name = "HEADER"
     )]
     headers: Vec<String>,
@@ -43,6 +44,9 @@ impl SessionArgs {
     ) -> Result<()> {
         let interrupted = interrupt()?;
         let session = self.open(self.max_time).await?;
+        if let Some(deadline) = session.deadline {
+            exit_after(sleep_until(deadline), Exit::Failed);
+        }
         let result = tokio::select! {
             biased;
             () = interrupted => Err(Error::silent(Exit::Interrupted)),
@@ -136,13 +140,18 @@ pub(crate) fn signals() -> Result<Signals> {
     Signals::new().map_err(|error| Error::failed(format!("cannot handle signals: {error}")))
 }
 
-/// Returns a future that resolves at Ctrl-C or SIGTERM. The process ends a second later, even if its output is blocked.
+/// Returns a future that resolves at Ctrl-C or SIGTERM.
 pub(crate) fn interrupt() -> Result<impl Future<Output = ()>> {
     let (mut for_command, mut for_process) = (signals()?, signals()?);
-    tokio::spawn(async move {
-        for_process.next().await;
-        sleep(Duration::from_secs(1)).await;
-        process::exit(Exit::Interrupted as i32);
-    });
+    exit_after(async move { for_process.next().await }, Exit::Interrupted);
     Ok(async move { for_command.next().await })
+}
+
+/// Ends the process shortly after an event. The command cannot react itself while the reader of its output pauses.
+fn exit_after(event: impl Future<Output = ()> + Send + 'static, exit: Exit) {
+    tokio::spawn(async move {
+        event.await;
+        sleep(Duration::from_secs(1)).await;
+        process::exit(exit as i32);
+    });
 }

@@ -11,6 +11,8 @@ use blixard_rpc::{
     status::OneLine,
 };
 
+use crate::target::Remote;
+
 /// Logs when the server is unavailable.
 pub(crate) fn logged(channel: Channel) -> impl Dispatch {
     let log = Arc::new(RareWarning::default());
@@ -27,7 +29,14 @@ pub(crate) fn logged(channel: Channel) -> impl Dispatch {
     layer.layer(channel)
 }
 
-pub(crate) fn warn(event: &str, reason: &str) {
+/// Connects, and logs a failure. The server may start later.
+pub(crate) async fn check(remote: &Remote) {
+    if let Err(error) = remote.ready().await {
+        warn("calls fail until the server answers", &error.message);
+    }
+}
+
+fn warn(event: &str, reason: &str) {
     tracing::warn!("{event}: {}", OneLine(reason));
 }
 

@@ -9,6 +9,8 @@ use blixard_rpc::{
     status::Detail,
     transport::grpc::{GrpcServer, ServerTls},
 };
+use prost::Message as _;
+use prost_types::FileDescriptorSet;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::UnixListener};
@@ -258,6 +260,11 @@ async fn a_call_ends_with_its_reader_its_deadline_or_a_signal() {
         "cannot write the output",
     )
     .await;
+    // The output is never read.
+    assert_eq!(
+        user.spawn(&format!("{endless} --max-time 3")).end().await,
+        Some(1)
+    );
     // The input stays open.
     assert_eq!(
         user.spawn("blixard call $URL Talk --max-time 2")
@@ -314,5 +321,36 @@ async fn bench_counts_calls_and_errors() {
     assert!(
         code == 1 && errors["NOT_FOUND"]["calls"] == 20 && errors["ABORTED"]["calls"] == 10,
         "{report}"
+    );
+}
+
+#[tokio::test]
+async fn unusual_schemas_and_values_lose_nothing() {
+    let user = User::with_server().await;
+    let source = "syntax = 'proto2'; package foreign.v1; import 'google/protobuf/any.proto'; service Probe { rpc Greet(Odd) returns (Odd); }
+                  message Odd { optional string text = 1; optional google.protobuf.Any sign = 5; }";
+    user.write("odd.proto", source);
+    user.fails(
+        "blixard describe --proto odd.proto Probe --save odd.proto",
+        2,
+        "it exists",
+    )
+    .await;
+    assert_eq!(
+        user.ok("blixard describe --proto odd.proto Probe --save set.bin")
+            .await,
+        "google/protobuf/any.proto\nodd.proto"
+    );
+    let mut set =
+        FileDescriptorSet::decode(&*std::fs::read(user.path("set.bin")).unwrap()).unwrap();
+    set.file[1].syntax = Some("editions".into());
+    user.write("set.bin", set.encode_to_vec());
+    // The server's signature is read as an `Any` with the type `Rust`.
+    let response = user
+        .json("blixard call $URL Greet --descriptors set.bin")
+        .await;
+    assert!(
+        response["text"] == "Hello, !" && response["sign"]["@base64"] == "CgRSdXN0",
+        "{response}"
     );
 }

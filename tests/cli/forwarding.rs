@@ -5,8 +5,10 @@ use blixard_rpc::{
     Code, Dispatch as _,
     call::{Body, Request},
     connect,
+    transport::grpc::GrpcServer,
 };
 use rustix::process::Signal;
+use tokio::net::UnixListener;
 
 use crate::{
     program::{CHECKS, Program, Schema, node, python},
@@ -205,4 +207,31 @@ async fn calls_resume_after_each_process_was_killed() {
         user.ok("for _ in {1..100}; do blixard health $PROXY && exit; sleep 0.1; done; false")
             .await;
     }
+}
+
+#[tokio::test]
+async fn json_works_once_a_late_server_has_started() {
+    if !installed("curl") {
+        return;
+    }
+    let mut user = User::new();
+    let _proxy = user
+        .start("PROXY", "blixard proxy unix:socket --listen 0")
+        .await;
+    let curl = |method, codec| {
+        format!(
+            "curl -so /dev/null -w %{{http_code}} -H content-type:application/{codec} -d {{}} $PROXY/foreign.v1.Probe/{method}"
+        )
+    };
+    assert_eq!(user.ok(&curl("Greet", "json")).await, "503");
+    let _server = GrpcServer::new(user.router())
+        .reflection()
+        .unwrap()
+        .spawn(UnixListener::bind(user.path("socket")).unwrap());
+    user.ok(&format!(
+        "until [ $({}) = 200 ]; do sleep 0.1; done",
+        curl("Greet", "json")
+    ))
+    .await;
+    assert_eq!(user.ok(&curl("Count", "proto")).await, "415");
 }

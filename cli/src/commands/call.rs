@@ -126,7 +126,11 @@ impl Call {
             None => Input::Argument(String::new()),
         };
         if is_terminal && matches!(input, Input::Stdin) {
-            output.hint("Type one JSON message per line, and end with Ctrl-D.");
+            output.hint(if method.is_client_streaming() {
+                "Type one JSON message per line, and end with Ctrl-D."
+            } else {
+                "Type the request as JSON, and send it with Ctrl-D."
+            });
         }
         input
     }
@@ -155,12 +159,9 @@ impl Call {
                     Err(status) => break 'call status,
                 };
                 for message in batch {
-                    let to_json = |it: Transcoder| {
-                        it.emit_defaults(self.emit_defaults)
-                            .pretty(is_pretty)
-                            .to_json(message.clone())
-                    };
-                    output.json(&schema.convert(&method.output(), to_json).await?)?;
+                    let style =
+                        |it: Transcoder| it.emit_defaults(self.emit_defaults).pretty(is_pretty);
+                    output.json(&schema.response(method, message, style).await?)?;
                 }
             }
             self.show("trailer", &response.body.take_trailers(), output);

@@ -4,6 +4,7 @@ use std::{fs, path::PathBuf};
 
 use clap::Args;
 use prost::Message as _;
+use prost_types::FileDescriptorSet;
 
 use crate::{
     error::{Error, Result},
@@ -54,6 +55,18 @@ impl Describe {
             .or(self.session.target.target.as_deref());
         let declaration = schema.declaration(name.unwrap_or_default()).await?;
         if let Some(path) = &self.save {
+            if path.is_file()
+                && !fs::read(path).is_ok_and(|old| {
+                    FileDescriptorSet::decode(&*old)
+                        .is_ok_and(|set| set.file.is_empty() == old.is_empty())
+                })
+            {
+                return Err(Error::file(
+                    "write",
+                    path,
+                    "it exists and is not a descriptor set; choose another name",
+                ));
+            }
             let set = declaration.files();
             fs::write(path, set.encode_to_vec())
                 .map_err(|error| Error::file("write", path, error))?;

@@ -49,7 +49,8 @@ pub(crate) struct Expose {
 
 impl Expose {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
-        if let (Address::Iroh(_), _) = self.target.resolve()? {
+        let (address, credentials) = self.target.resolve()?;
+        if let Address::Iroh(_) = address {
             return Err(Error::usage(
                 "`expose` needs the address of a gRPC server; for a ticket or a key, use `blixard proxy`",
             ));
@@ -63,16 +64,14 @@ impl Expose {
             .fallback(upstream::logged(remote.channel()))
             .layer(Admit(Arc::new(callers)));
         let mut server = serve(router).reach(self.reach());
-        if let Some(path) = &self.target.credentials.key_file {
+        if let Some(path) = &credentials.key_file {
             server = server.key_file(path);
         }
         if let Some(address) = &self.bind {
             server = server.bind(address);
         }
         let server = server.spawn().await.map_err(Error::rejected)?;
-        if let Err(error) = remote.ready().await {
-            upstream::warn("calls fail until the server answers", &error.message);
-        }
+        upstream::check(&remote).await;
 
         let mut signals = signals()?;
         output.result(
@@ -86,7 +85,7 @@ impl Expose {
                 "Everyone who has the ticket can call; --allow restricts the callers.",
             ),
             (
-                self.target.credentials.key_file.is_none(),
+                credentials.key_file.is_none(),
                 "The ticket ends with this process; --key-file keeps it valid.",
             ),
             (

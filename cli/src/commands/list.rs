@@ -76,6 +76,9 @@ impl List {
                 rows.push([name, "-".into(), "-".into()]);
             }
         }
+        if json.is_empty() {
+            output.hint("warning: the schema has no service");
+        }
         output.result(&json.into(), table(rows))
     }
 }

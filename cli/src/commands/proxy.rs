@@ -10,14 +10,12 @@ use blixard_rpc::{
     },
 };
 use clap::Args;
-use prost_reflect::DescriptorPool;
 use serde_json::json;
-use tokio::time::timeout;
 
 use crate::{
-    error::{Error, Exit, Result},
+    error::{Error, Result},
     output::Output,
-    schema::{Schema, SchemaArgs},
+    schema::{SchemaArgs, SchemaCache},
     session::signals,
     target::{Remote, TargetArgs, Transport},
     upstream,
@@ -26,7 +24,6 @@ use crate::{
 /// Open a local port for gRPC, gRPC-Web and Connect that forwards all calls to a target
 ///
 /// Prints the address of the port. Every program that reaches the port calls the target with the key or the certificate of this command.
-/// Calls with JSON use the schema that the target had when the proxy started.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   blixard proxy \"$TICKET\"
@@ -54,6 +51,7 @@ impl Proxy {
 
     async fn serve(&self, remote: &Remote, output: Output) -> Result<()> {
         self.check_loop(remote)?;
+        let schema = SchemaCache::new(&self.schema, remote.channel())?;
         let origins = if self.origin.iter().any(|origin| origin == "*") {
             Origins::any()
         } else {
@@ -61,12 +59,13 @@ impl Proxy {
         };
         let server = GrpcServer::new(Router::new().fallback(upstream::logged(remote.channel())))
             .web(origins)
-            .connect_protocol_with(self.descriptors(remote).await?);
+            .connect_protocol_with(move || schema.clone().get());
         let server = server
             .bind(self.listen)
             .await
             .map_err(|error| Error::usage(format!("cannot listen: {error} (--listen)")))?;
 
+        upstream::check(remote).await;
         let mut signals = signals()?;
         let url = format!("http://{}", server.local_addr().unwrap_or(self.listen));
         output.result(&json!({ "url": url }), [&url])?;
@@ -104,29 +103,6 @@ impl Proxy {
             ));
         }
         Ok(())
-    }
-
-    /// Returns the schema for calls with JSON. Other calls need none, so the proxy also starts before its target.
-    async fn descriptors(&self, remote: &Remote) -> Result<DescriptorPool> {
-        let read = async {
-            let mut schema = Schema::open(&self.schema, async {
-                remote.ready().await.map(|()| remote.channel())
-            })
-            .await?;
-            schema.services().await?;
-            Ok(schema.pool)
-        };
-        let late = |_| Err(Error::failed("the target has not sent its schema in time"));
-        match timeout(2 * self.target.connect_timeout, read)
-            .await
-            .unwrap_or_else(late)
-        {
-            Err(error) if error.exit != Exit::Usage => {
-                upstream::warn("starting without support for JSON", &error.message);
-                Ok(DescriptorPool::new())
-            }
-            pool => pool,
-        }
     }
 }
 

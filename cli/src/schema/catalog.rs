@@ -31,8 +31,12 @@ impl Schema {
         if args.has_files() {
             return Self::of_files(args);
         }
+        Self::of_server(connect.await?).await
+    }
+
+    pub(super) async fn of_server(channel: Channel) -> Result<Self> {
         let mut reflection = ReflectionClient::new(Channel::new(
-            Deadline::default_of(REFLECTION_TIMEOUT).layer(connect.await?),
+            Deadline::default_of(REFLECTION_TIMEOUT).layer(channel),
         ));
         let mut services = reflection.services().await.map_err(explain)?;
         services.sort_unstable();
@@ -69,7 +73,11 @@ impl Schema {
         let mut services = Vec::new();
         for name in self.services.clone() {
             match self.service(&name).await {
-                Err(error) if error.code.is_some() => return Err(error),
+                Err(error)
+                    if matches!(error.code, Some(Code::Unavailable | Code::DeadlineExceeded)) =>
+                {
+                    return Err(error);
+                }
                 service => services.push((name, service)),
             }
         }
@@ -172,6 +180,10 @@ impl Schema {
                     name: Some(import),
                     ..Default::default()
                 });
+        }
+        // prost-reflect knows no editions. Their default encoding and presence are compatible with proto2.
+        for file in files.values_mut().filter(|file| file.syntax() != "proto3") {
+            file.syntax = None;
         }
         let mut pool = self.pool.clone();
         pool.add_file_descriptor_protos(files.into_values())

@@ -1,12 +1,12 @@
 //! Converts messages and the details of statuses with a [`Schema`].
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use blixard_rpc::{Status, status::Detail, transcode::Transcoder};
+use blixard_rpc::{Code, Status, status::Detail, transcode::Transcoder};
 use bytes::Bytes;
-use prost_reflect::{MessageDescriptor, MethodDescriptor};
+use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 
-use super::catalog::Schema;
+use super::{catalog::Schema, salvage::salvage};
 use crate::{
     error::{Error, Result},
     input::Values,
@@ -14,7 +14,7 @@ use crate::{
 
 impl Schema {
     /// Runs a conversion. If it needs the type of an `Any`, the type is requested from the server.
-    pub(crate) async fn convert<T>(
+    async fn convert<T>(
         &mut self,
         message: &MessageDescriptor,
         convert: impl Fn(Transcoder) -> Result<T, Status>,
@@ -36,6 +36,32 @@ impl Schema {
                     if requested <= MAX_REQUESTED_TYPES && self.message(name).await.is_some() => {}
                 _ => return Err(status),
             }
+        }
+    }
+
+    /// Returns the JSON of a response. The call has succeeded, so a value without a JSON form must not hide the others.
+    pub(crate) async fn response(
+        &mut self,
+        method: &MethodDescriptor,
+        message: Bytes,
+        style: impl Fn(Transcoder) -> Transcoder,
+    ) -> Result<String> {
+        let output = method.output();
+        match self
+            .convert(&output, |it| style(it).to_json(message.clone()))
+            .await
+        {
+            Err(status) if status.code() == Code::Internal => {
+                let output = self
+                    .pool
+                    .get_message_by_name(output.full_name())
+                    .unwrap_or(output);
+                Ok(
+                    salvage(&DynamicMessage::decode(output, message).map_err(|_| status)?)
+                        .to_string(),
+                )
+            }
+            json => Ok(json?),
         }
     }
 

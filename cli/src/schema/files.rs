@@ -1,6 +1,7 @@
 //! [`SchemaArgs`]: `.proto` files and descriptor sets.
 
 use std::{
+    collections::HashMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -80,7 +81,7 @@ impl SchemaArgs {
             .iter()
             .map(canonical)
             .collect::<Result<Vec<_>>>()?;
-        let mut files = Vec::new();
+        let (mut files, mut names) = (Vec::new(), HashMap::new());
         for typed in &self.proto {
             let below_root = roots
                 .iter()
@@ -113,25 +114,32 @@ impl SchemaArgs {
                 .map_err(|error| {
                     let advice = if error.is_file_not_found() {
                         "; name its folder with -I"
+                    } else if error.to_string().contains("'edition'") {
+                        "; files with editions need `protoc --include_imports -o FILE` and --descriptors"
                     } else {
                         ""
                     };
                     Error::file("read", typed, format!("{error:?}{advice}"))
                 })?;
-            // Files are named by their path, since two files may be imported under one name, or one file under two names.
-            let rename = |name: &mut String| {
+            // One file may be imported under two names, and two files under one name. Each file keeps its first name if that is free.
+            let mut rename = |name: &mut String| {
                 if let Some(path) = folders
                     .find(name)
                     .filter(|_| !name.starts_with("google/protobuf/"))
                 {
-                    *name = path.display().to_string();
+                    let free = if names.values().any(|used| used == name) {
+                        path.display().to_string()
+                    } else {
+                        name.clone()
+                    };
+                    name.clone_from(names.entry(path).or_insert(free));
                 }
             };
             for mut file in compiler.file_descriptor_set().file {
                 file.name
                     .iter_mut()
                     .chain(&mut file.dependency)
-                    .for_each(rename);
+                    .for_each(&mut rename);
                 files.push(file);
             }
         }

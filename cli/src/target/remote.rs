@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use blixard_rpc::{
     Channel, Code, Connect, Pool, PoolConfig, PooledChannel, Reach, Relay,
     transport::{
-        grpc::GrpcConnector,
+        grpc::{GrpcConnector, KeepAlive},
         iroh::{Endpoint, IrohConnection, IrohConnector, SecretKey},
     },
 };
@@ -29,7 +29,7 @@ pub(crate) struct TargetArgs {
     #[arg(required = true)]
     pub(crate) target: Option<String>,
     #[command(flatten)]
-    pub(crate) credentials: Credentials,
+    credentials: Credentials,
     /// Time limit for connecting
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration::parse, help_heading = "Connection")]
     pub(crate) connect_timeout: Duration,
@@ -91,7 +91,10 @@ impl TargetArgs {
                 }
             }
             Address::Grpc(peer) => {
-                let mut connector = GrpcConnector::new().connect_timeout(self.connect_timeout);
+                let mut connector = GrpcConnector::new()
+                    .connect_timeout(self.connect_timeout)
+                    .keep_alive(KeepAlive::default())
+                    .keep_alive_without_calls(false);
                 if peer.is_tls() {
                     connector = connector.tls(credentials.tls()?);
                 }

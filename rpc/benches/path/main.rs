@@ -2,8 +2,8 @@
 //!
 //! `path lane 64 20000` makes 20000 calls over a lane with 64 calls in flight. Both ends run on one thread and communicate over pipes in
 //! memory. The count is the same in every run with the same binary and arguments, so the difference between two runs of different length
-//! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `.ci/instructions` compares
-//! all results with `counts.txt`.
+//! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `grpc` uses a Unix socket,
+//! whose work in the kernel is not counted. `.ci/instructions` compares all results with `counts.txt`.
 
 mod frames;
 mod pipe;
@@ -35,12 +35,14 @@ impl Bench for Answers {
 fn main() -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let (way, in_flight, calls) = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [way @ ("frames" | "lane" | "memory"), in_flight, calls] => {
-            (way, in_flight.parse()?, calls.parse()?)
-        }
+        [
+            way @ ("frames" | "grpc" | "lane" | "memory"),
+            in_flight,
+            calls,
+        ] => (way, in_flight.parse()?, calls.parse()?),
         // `cargo bench` and `cargo test --benches` only check that the program runs.
         ["--bench" | "--test", ..] | [] => ("lane", 64, 1000),
-        _ => return Err("path frames|lane|memory IN_FLIGHT CALLS".into()),
+        _ => return Err("path frames|grpc|lane|memory IN_FLIGHT CALLS".into()),
     };
     if way == "frames" {
         return frames::run(calls);
@@ -56,6 +58,8 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
     let (_drain, stop) = watch::channel(None);
     let channel = if way == "memory" {
         Channel::new(Memory::new(router))
+    } else if way == "grpc" {
+        over_grpc(router).await?
     } else {
         let services = Services::new(router.services());
         let (here, there) = pipe::pair();
@@ -78,6 +82,24 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
         Channel::new(connection)
     };
     drive(BenchClient::new(channel), in_flight, calls).await
+}
+
+#[cfg(all(unix, feature = "grpc"))]
+async fn over_grpc(router: Router) -> Outcome<Channel> {
+    use blixard_rpc::transport::grpc::{GrpcConnector, GrpcServer};
+
+    let path = std::env::temp_dir().join(format!("blixard-path-{}", std::process::id()));
+    let _server = GrpcServer::new(router).spawn(tokio::net::UnixListener::bind(&path)?);
+    let connection = GrpcConnector::new()
+        .dial(&format!("unix:{}", path.display()).parse()?)
+        .await;
+    std::fs::remove_file(path)?;
+    Ok(Channel::new(connection?))
+}
+
+#[cfg(not(all(unix, feature = "grpc")))]
+async fn over_grpc(_: Router) -> Outcome<Channel> {
+    Err("this way needs Unix and the feature `grpc`".into())
 }
 
 /// Distributes `calls` over concurrent callers, each in its own task. Each caller waits for the response before its next call.

@@ -23,6 +23,8 @@ impl Cost {
             match byte {
                 b'"' => is_string = !is_string,
                 b'\\' => _ = bytes.next(),
+                // The string may be a `FieldMask`, which is split at each comma.
+                b',' if is_string => cost.add(3 * VALUE_BYTES, depth),
                 _ if is_string => {}
                 b'{' | b'[' => {
                     depth += 1;
@@ -65,7 +67,9 @@ impl Cost {
             && let Some(content) = descriptor.parent_pool().get_message_by_name(name)
         {
             self.add(2 * any.value.len(), depth);
-            self.decode(content, any.value.into(), depth + 1)?;
+            // The converter reports malformed content. The fields after it are still measured.
+            let _ = self.decode(content, any.value.into(), depth + 1);
+            self.check()?;
         }
         let mut values = message
             .fields()

@@ -105,6 +105,9 @@ fn hostile_messages_exhaust_neither_the_stack_nor_the_memory() {
         all.to_protobuf(nested(100).as_bytes()).unwrap_err(),
         all.to_protobuf(format!(r#"{{"more":[{}{{}}]}}"#, "{},".repeat(1_000_000)).as_bytes())
             .unwrap_err(),
+        transcoder("google.protobuf.FieldMask")
+            .to_protobuf(format!("{:?}", "a,".repeat(3_000_000)).as_bytes())
+            .unwrap_err(),
         all.to_json([10, 0].repeat(1_000_000).into()).unwrap_err(),
         transcoder("google.protobuf.Any")
             .to_json((0..5000).fold(Vec::new(), wrap).into())

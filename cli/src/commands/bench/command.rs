@@ -6,7 +6,7 @@ use clap::{Args, value_parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::{
     task::JoinSet,
-    time::{Instant, interval},
+    time::{Instant, interval, timeout},
 };
 
 use super::load::Load;
@@ -102,8 +102,20 @@ impl Bench {
     }
 
     async fn prepare(&self, session: &Session) -> Result<Load> {
-        let mut schema = Schema::open(&self.schema, session.connect()).await?;
-        let method = schema.method(&self.method).await?;
+        let find = async {
+            let mut schema = Schema::open(&self.schema, session.connect()).await?;
+            schema
+                .method(&self.method)
+                .await
+                .map(|method| (schema, method))
+        };
+        let limit = self.session.target.connect_timeout + self.session.max_time.unwrap_or_default();
+        let late = |_| {
+            Error::failed(
+                "the server has not sent its schema in time; run `blixard doctor` with this target",
+            )
+        };
+        let (mut schema, method) = timeout(limit, find).await.map_err(late)??;
         let (mut values, mut requests) = (Input::of(&self.data).values(), Vec::new());
         while let Some(request) = schema.next_request(&method, &mut values).await? {
             requests.push(request);

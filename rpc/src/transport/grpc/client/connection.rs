@@ -34,8 +34,8 @@ use crate::{
     transport::grpc::{
         config::KeepAlive,
         http2::{
-            ClientSocket, KeepAliveMonitor, LastTurn, Metered, PingRules, Pump, ReceiveBuffer,
-            RecvBody, Windows, client_builder,
+            ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, Pump,
+            ReceiveBuffer, RecvBody, Windows, client_builder,
         },
         protocol::{
             Outbound,
@@ -99,7 +99,10 @@ impl GrpcConnection {
         let receive_buffer = Arc::new(ReceiveBuffer::of_client(socket));
         let (send, mut connection) = client_builder()
             .initial_max_send_streams(UNKNOWN_MAX_CALLS)
-            .handshake(Metered::new(io, &receive_buffer))
+            .handshake(Gather::new(
+                Metered::new(io, &receive_buffer),
+                &receive_buffer,
+            ))
             .await?;
         await_settings(&send, &mut connection, &receive_buffer)
             .await
@@ -465,7 +468,7 @@ where
     let mut windows = Windows::client();
     let mut turn = LastTurn::default();
     let end = poll_fn(|cx| {
-        ready!(turn.poll(cx, monitor.places.taken()));
+        ready!(turn.poll(cx, monitor.places.taken(), monitor.receive_buffer.traffic()));
         loop {
             let polled = connection.as_mut().poll(cx);
             monitor.receive_buffer.buffer_pending();

@@ -1,6 +1,7 @@
 //! HTTP/2 connections of clients and servers: settings, flow control, buffering of unread streams, and keep-alive.
 
 mod frame_scanner;
+mod gather;
 mod keep_alive;
 mod receive_buffer;
 mod settings;
@@ -10,6 +11,7 @@ mod turn;
 mod windows;
 
 pub(super) use self::{
+    gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
     receive_buffer::{Metered, ReceiveBuffer},
     settings::{client_builder, server_builder},

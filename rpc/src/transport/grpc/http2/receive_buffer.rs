@@ -18,6 +18,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use futures_util::task::AtomicWaker;
 use h2::RecvStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -40,6 +41,8 @@ pub(crate) struct ReceiveBuffer {
     /// Whether the windows of the streams were ever reduced.
     were_lowered: AtomicBool,
     traffic: Traffic,
+    /// Task of the connection, while frames wait for a flush that was skipped.
+    pub(super) unflushed: AtomicWaker,
     streams: Mutex<Vec<Weak<Mutex<BufferedStream>>>>,
 }
 
@@ -55,6 +58,7 @@ impl ReceiveBuffer {
     /// Takes the received data out of `h2` if enough bytes have arrived. The connection's task calls this method after each poll of `h2`.
     pub(crate) fn buffer_pending(&self) {
         self.traffic.polled();
+        self.unflushed.wake();
         if !self.is_due() {
             return;
         }

@@ -114,6 +114,13 @@ impl Traffic {
         self.messages.load(Relaxed)
     }
 
+    /// Returns the bytes of both directions. The number wraps around.
+    pub(crate) fn total_bytes(&self) -> usize {
+        self.received_bytes
+            .load(Relaxed)
+            .wrapping_add(self.written_bytes())
+    }
+
     /// Returns whether no request has arrived after the request on this stream.
     pub(crate) fn is_newest(&self, stream: u32) -> bool {
         stream >= self.newest_stream.load(Relaxed)

@@ -8,6 +8,8 @@ use std::{
 
 use tokio::task::yield_now;
 
+use super::traffic::Traffic;
+
 /// Delays the task of a connection until the other tasks that are ready have run.
 ///
 /// `h2` wakes the task for the first frame that a call queues, and tokio runs a woken task next. Each call would then have a system call and
@@ -15,15 +17,27 @@ use tokio::task::yield_now;
 #[derive(Debug, Default)]
 pub(crate) struct LastTurn {
     has_yielded: bool,
+    /// Bytes that the connection had transferred before its last turn.
+    total_bytes: usize,
 }
 
 impl LastTurn {
     /// Returns `Ready` when the task should poll `h2`.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, calls: usize) -> Poll<()> {
-        if mem::take(&mut self.has_yielded) || calls <= 1 {
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        calls: usize,
+        traffic: &Traffic,
+    ) -> Poll<()> {
+        let before = mem::replace(&mut self.total_bytes, traffic.total_bytes());
+        let is_bulk = self.total_bytes.wrapping_sub(before) >= calls * BULK_BYTES;
+        if mem::take(&mut self.has_yielded) || calls <= 1 || is_bulk {
             return Poll::Ready(());
         }
         self.has_yielded = true;
         pin!(yield_now()).poll(cx)
     }
 }
+
+/// Bytes per call and turn from which on packets are full without a delay.
+const BULK_BYTES: usize = 8 * 1024;

@@ -6,7 +6,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use crate::{
     metadata::{ENTRY_OVERHEAD_BYTES, Metadata},
@@ -68,7 +68,10 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Metadata, MetadataError> {
         Ok(())
     };
     for (name, value) in headers {
-        if OWN.contains(name) {
+        // Nearly every call has these reserved headers, and `Metadata` would reject them only after they were copied.
+        if OWN.contains(name)
+            || [header::CONTENT_TYPE, header::TE, header::USER_AGENT].contains(name)
+        {
             continue;
         }
         let key = name.as_str();

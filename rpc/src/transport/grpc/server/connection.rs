@@ -42,6 +42,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) accounts: Arc<ClientAccounts>,
     /// Number of calls in flight.
     pub(crate) calls: AtomicUsize,
+    /// Set by a call that waits until its response is written.
+    pub(crate) has_large_response: AtomicBool,
     /// Notifies the calls in flight that they are aborted.
     pub(crate) abort: Arc<Notify>,
     #[cfg(feature = "grpc-web")]
@@ -56,6 +58,7 @@ impl ConnectionContext {
             accounts: shared.accounts(&peer),
             peer,
             calls: AtomicUsize::new(0),
+            has_large_response: AtomicBool::new(false),
             abort: Arc::default(),
             #[cfg(feature = "grpc-web")]
             drains: AtomicBool::new(false),

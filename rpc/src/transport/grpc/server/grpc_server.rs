@@ -120,14 +120,22 @@ impl GrpcServer {
     #[cfg(feature = "grpc-connect")]
     #[must_use]
     pub fn connect_protocol(self) -> Self {
-        self.connect_protocol_with(prost_reflect::DescriptorPool::new())
+        self.connect_protocol_with(async || Ok(prost_reflect::DescriptorPool::new()))
     }
 
-    /// Like [`connect_protocol`](Self::connect_protocol), and converts JSON also for the services in `forwarded`, which the
+    /// Like [`connect_protocol`](Self::connect_protocol), and converts JSON also for the services that the
     /// [`fallback`](Router::fallback) of the router answers.
+    ///
+    /// `forwarded` returns their descriptors. It runs for each such call, before the layers, and should cache its result.
     #[cfg(feature = "grpc-connect")]
     #[must_use]
-    pub fn connect_protocol_with(mut self, forwarded: prost_reflect::DescriptorPool) -> Self {
+    pub fn connect_protocol_with<F>(
+        mut self,
+        forwarded: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = crate::status::Result<prost_reflect::DescriptorPool>> + Send + 'static,
+    {
         self.connect = Some(ConnectProtocol::new(forwarded));
         self.web.get_or_insert_with(|| Origins::only([""; 0]));
         self

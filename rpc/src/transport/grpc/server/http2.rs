@@ -1,6 +1,7 @@
 //! Serves HTTP/2 connections: accepts their calls, drains and closes them. The module `connection` creates the responses.
 
 use std::{
+    collections::VecDeque,
     future::{Future, poll_fn},
     io,
     pin::{Pin, pin},
@@ -37,7 +38,7 @@ use crate::{
         admission::farewell,
         config::GrpcConfig,
         http2::{
-            KeepAliveMonitor, LastTurn, Metered, Pump, ReceiveBuffer, RecvBody, Windows,
+            Gather, KeepAliveMonitor, LastTurn, Metered, Pump, ReceiveBuffer, RecvBody, Windows,
             server_builder,
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
@@ -56,7 +57,7 @@ where
     let drains = Arc::default();
     let (io, returned) = ReturnOnDrop::new(io);
     let io = Metered::new(DelayedPingAck::new(io, &drains), &receive_buffer);
-    let handshake = server_builder(config).handshake(io);
+    let handshake = server_builder(config).handshake(Gather::new(io, &receive_buffer));
     let h2 = handshake.await.map_err(io::Error::other)?;
     Ok(Opened {
         h2,
@@ -66,9 +67,11 @@ where
     })
 }
 
+type Socket<I> = Gather<Metered<DelayedPingAck<ReturnOnDrop<I>>>>;
+
 /// A connection after the HTTP/2 handshake.
 pub(crate) struct Opened<I> {
-    h2: Connection<Metered<DelayedPingAck<ReturnOnDrop<I>>>, Chunk>,
+    h2: Connection<Socket<I>, Chunk>,
     receive_buffer: Arc<ReceiveBuffer>,
     /// Set when the server starts to drain the connection.
     drains: Arc<AtomicBool>,
@@ -121,7 +124,7 @@ where
     let mut turn = LastTurn::default();
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
-    let mut batch = Vec::new();
+    let mut batch = VecDeque::new();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
@@ -139,9 +142,14 @@ where
             }
             accepted
         };
-        // Completes without waiting once it has accepted a call, so the other branches never drop a call.
         let accepted = poll_fn(|cx| {
-            ready!(turn.poll(cx, connection.calls.load(Ordering::Relaxed)));
+            if batch.is_empty() {
+                ready!(turn.poll(
+                    cx,
+                    connection.calls.load(Ordering::Relaxed),
+                    receive_buffer.traffic()
+                ));
+            }
             while batch.len() < MAX_BATCH_CALLS {
                 match poll_accept(cx) {
                     Poll::Ready(Some(Ok((request, respond)))) => {
@@ -150,7 +158,7 @@ where
                             .is_newest(respond.stream_id().as_u32());
                         let request = request.map(|stream| RecvBody::new(stream, receive_buffer));
                         // Boxed here, since moving the future is expensive.
-                        batch.push(Box::pin(serve_call(
+                        batch.push_back(Box::pin(serve_call(
                             Arc::clone(&connection),
                             request,
                             respond,
@@ -169,7 +177,7 @@ where
         });
         tokio::select! {
             accepted = accepted => match accepted {
-                Some(Ok(())) => for call in batch.drain(..) {
+                Some(Ok(())) => while let Some(call) = batch.pop_front() {
                     if let Some(until) = shutdown.on_call() {
                         tokio::spawn(async move {
                             sleep_until(until).await;
@@ -177,6 +185,10 @@ where
                         });
                     } else {
                         start(call).await;
+                    }
+                    // A large response is written before the next one is created, which can then reuse its memory.
+                    if connection.has_large_response.swap(false, Ordering::Relaxed) {
+                        break;
                     }
                 },
                 Some(Err(error)) => {
@@ -319,6 +331,7 @@ async fn send(
                 return Poll::Ready(());
             }
             if unread.is_none() && (is_passed || pump.is_blocked()) {
+                connection.has_large_response.store(true, Ordering::Relaxed);
                 unread = Some(Box::pin(unread_over_limit(Arc::downgrade(&call))));
             }
             if let Some(unread) = &mut unread

@@ -1,6 +1,6 @@
 //! [`Server`]: answers one request.
 
-use std::error::Error as StdError;
+use std::{error::Error as StdError, pin::pin};
 
 use bytes::Bytes;
 use http::{
@@ -16,7 +16,7 @@ use super::{
     schema::ConnectProtocol,
 };
 use crate::{
-    call::{Body, Peer, Request},
+    call::{Body, Expiry, Peer, Request},
     code::Code,
     method::{MAX_MESSAGE_BYTES, Shape},
     server::{DryRun, Router},
@@ -77,7 +77,7 @@ impl Server<'_> {
                 }
                 response
             }
-            None => wrong_content_type(),
+            None => wrong_content_type(false),
             Some(format) => {
                 let answered = tokio::select! {
                     biased;
@@ -101,7 +101,10 @@ impl Server<'_> {
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let (mut parts, body) = request.into_parts();
-        let accepted = parts.headers.remove(format.accept_encoding());
+        let accepted = parts
+            .headers
+            .remove(format.accept_encoding())
+            .or_else(|| parts.headers.get(format.content_encoding()).cloned());
         translate(&mut parts.headers, format)?;
         let Incoming {
             mut request,
@@ -111,19 +114,25 @@ impl Server<'_> {
             .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
 
         let known = request.method.descriptor();
-        let json = format
-            .is_json
-            .then(|| self.protocol.describe(self.router, &request.method))
-            .transpose();
-        let described = json.as_ref().ok().and_then(Option::as_ref);
+        let described = Expiry::of_handler(&request)?
+            .run(pin!(self.protocol.describe(self.router, &request.method)))
+            .await;
         let is_stream = known
             .map(|method| method.shape != Shape::Unary)
-            .or_else(|| described.map(|it| it.is_client_streaming() || it.is_server_streaming()));
-        let json = match json {
+            .or_else(|| {
+                described
+                    .as_ref()
+                    .ok()
+                    .map(|it| it.is_client_streaming() || it.is_server_streaming())
+            });
+        let json = match described {
             _ if is_stream == Some(!format.is_stream) => {
-                return self.reject(request, wrong_content_type()).await;
+                return self
+                    .reject(request, wrong_content_type(!format.is_stream))
+                    .await;
             }
-            Ok(json) => json,
+            _ if !format.is_json => None,
+            Ok(described) => Some(described),
             // The router reports the unknown method.
             Err(_) if known.is_none() && !self.router.has_fallback() => None,
             Err(status) => {
@@ -187,10 +196,11 @@ impl Server<'_> {
     }
 }
 
-fn wrong_content_type() -> http::Response<ConnectBody> {
-    let status = Status::unknown(
-        "set the content-type to application/json or application/proto; methods with streams need application/connect+json or \
-         application/connect+proto",
-    );
+fn wrong_content_type(is_stream: bool) -> http::Response<ConnectBody> {
+    let status = Status::unknown(if is_stream {
+        "this method has a stream; send frames of application/connect+json or application/connect+proto, as `buf curl` does"
+    } else {
+        "for a unary call, set the content-type to application/json or application/proto"
+    });
     ConnectBody::error(StatusCode::UNSUPPORTED_MEDIA_TYPE, &status)
 }

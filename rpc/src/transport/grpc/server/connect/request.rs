@@ -8,7 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, header::EXPECT};
+use http::{
+    HeaderMap,
+    header::{EXPECT, PROXY_AUTHORIZATION},
+};
 use http_body::Body as HttpBody;
 
 use super::format::Format;
@@ -25,7 +28,7 @@ use crate::{
 
 /// Replaces the headers of the protocol with those of gRPC.
 pub(super) fn translate(block: &mut HeaderMap, format: Format) -> Result<()> {
-    for name in [GRPC_ENCODING, GRPC_TIMEOUT, EXPECT] {
+    for name in [GRPC_ENCODING, GRPC_TIMEOUT, EXPECT, PROXY_AUTHORIZATION] {
         block.remove(name);
     }
     if block

@@ -1,0 +1,104 @@
+//! [`Relay`]: forwards calls to another server without decoding them.
+
+use std::{future::poll_fn, mem, pin::pin, task::Poll};
+
+use super::{
+    read_ahead::{Arrived, ReadAhead},
+    stream::RequestFailure,
+};
+use crate::{
+    call::{Body, Codec, Expiry, Request, Response, Side},
+    code::Code,
+    dispatch::{Channel, Dispatch},
+    status::{Result, Status},
+};
+
+/// Forwards calls of any service and shape to another server, on any transport. Use it as the [`fallback`](crate::Router::fallback) of a
+/// router. It is unrelated to the relay servers of iroh, which forward packets.
+///
+/// The relay neither decodes nor copies messages, and reads at most two messages ahead of the receiver. It preserves metadata, priorities,
+/// statuses and cancellation, and enforces deadlines even if the other server does not. It learns which methods stream, and delays the
+/// start of a stream by 5 milliseconds if its guess is wrong.
+///
+/// The other server sees the identity of the relay, not that of the caller. Authorize callers with a layer of the router.
+///
+/// # Examples
+/// Makes a gRPC server reachable over iroh:
+/// ```no_run
+/// # async fn run() -> blixard_rpc::Result<()> {
+/// use blixard_rpc::{Relay, Router, connect, serve};
+///
+/// let upstream = connect("http://127.0.0.1:50051").await?;
+/// serve(Router::new().fallback(Relay::new(upstream))).await
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Relay<D = Channel> {
+    upstream: D,
+    requests: ReadAhead,
+    responses: ReadAhead,
+}
+
+impl<D: Dispatch> Relay<D> {
+    /// Creates a relay that sends all calls to `upstream`.
+    pub fn new(upstream: D) -> Self {
+        Self {
+            upstream,
+            requests: ReadAhead::default(),
+            responses: ReadAhead::default(),
+        }
+    }
+}
+
+impl<D: Dispatch> Dispatch for Relay<D> {
+    async fn dispatch(&self, mut request: Request) -> Result<Response> {
+        if request.codec != Codec::Protobuf && request.method.descriptor().is_none() {
+            // Postcard needs the same schema on both ends, which the relay cannot check.
+            return Err(
+                Status::internal("a relay forwards only protobuf messages").with_not_accepted()
+            );
+        }
+        let mut expiry = Expiry::new(request.method.clone(), Side::Client, request.deadline, None)?;
+        // Each connection has its own compression.
+        request.compression = None;
+
+        let (method, mut failure) = (request.method.clone(), RequestFailure::default());
+        request.body = match self
+            .requests
+            .read(&method, mem::replace(&mut request.body, Body::empty()))
+            .await
+        {
+            Arrived::Whole(body) => body,
+            Arrived::Part(mut requests) => {
+                failure = requests.watch();
+                Body::stream(requests)
+            }
+        };
+        let mut response = {
+            let mut call = pin!(self.upstream.dispatch(request));
+            let mut call = pin!(expiry.run(call.as_mut()));
+            poll_fn(|cx| {
+                let polled = call.as_mut().poll(cx);
+                match failure.poll(cx) {
+                    Some(status) => Poll::Ready(Err(status)),
+                    None => polled.map_err(without_resend),
+                }
+            })
+            .await?
+        };
+        response.body = match self.responses.read(&method, response.body).await {
+            Arrived::Whole(body) => body,
+            Arrived::Part(responses) => expiry.limit(Body::stream(responses.ended_by(failure))),
+        };
+        Ok(response)
+    }
+}
+
+/// Keeps the caller from sending a refused call again. The upstream channel has done so already, and the attempts of each hop would multiply.
+fn without_resend(status: Status) -> Status {
+    if status.code() == Code::Unavailable {
+        status.with_accepted()
+    } else {
+        status
+    }
+}

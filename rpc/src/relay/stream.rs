@@ -1,0 +1,110 @@
+//! [`Forwarded`]: a stream that passes through a relay.
+
+use std::{
+    collections::VecDeque,
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use crate::{
+    call::{Batch, Body, BodyStream},
+    metadata::Metadata,
+    status::{Result, Status},
+};
+
+/// A stream of requests or responses.
+pub(super) struct Forwarded {
+    ahead: VecDeque<Result<Bytes>>,
+    body: Body,
+    /// Runs when the stream has ended successfully.
+    on_end: Box<dyn Fn() + Send>,
+    /// Receives the error of a stream of requests.
+    report: Option<oneshot::Sender<Status>>,
+    /// Ends a stream of responses.
+    failure: RequestFailure,
+}
+
+impl Forwarded {
+    /// Continues a stream whose first items were read already.
+    pub(super) fn new(
+        ahead: VecDeque<Result<Bytes>>,
+        body: Body,
+        on_end: impl Fn() + Send + 'static,
+    ) -> Self {
+        Self {
+            ahead,
+            body,
+            on_end: Box::new(on_end),
+            report: None,
+            failure: RequestFailure::default(),
+        }
+    }
+
+    /// Returns the receiver of this stream's error.
+    pub(super) fn watch(&mut self) -> RequestFailure {
+        let (report, reported) = oneshot::channel();
+        self.report = Some(report);
+        RequestFailure(Some(reported))
+    }
+
+    pub(super) fn ended_by(self, failure: RequestFailure) -> Self {
+        Self { failure, ..self }
+    }
+
+    fn poll<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        one: fn(Bytes) -> T,
+        poll: impl FnOnce(&mut Body, &mut Context<'_>) -> Poll<Option<Result<T>>>,
+    ) -> Poll<Option<Result<T>>> {
+        let polled = match self.ahead.pop_front() {
+            Some(next) => Poll::Ready(Some(next.map(one))),
+            None => poll(&mut self.body, cx),
+        };
+        if let Some(status) = self.failure.poll(cx) {
+            return Poll::Ready(Some(Err(status)));
+        }
+        let next = ready!(polled);
+        if let Some(Err(status)) = &next
+            && let Some(report) = self.report.take()
+        {
+            let _ = report.send(status.clone());
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl BodyStream for Forwarded {
+    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        self.poll(cx, |message| message, Body::poll_next)
+    }
+
+    fn poll_batch(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
+        self.poll(cx, Batch::one, Body::poll_batch)
+    }
+
+    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
+        (self.on_end)();
+        self.body.take_trailers()
+    }
+}
+
+/// Error of the requests, such as a message that is too large. The other server sees only a cancellation, so the relay reports the cause.
+///
+/// The error is sent before the transport cancels the call. If it is polled after the response, the cancellation cannot overtake it.
+#[derive(Default)]
+pub(super) struct RequestFailure(Option<oneshot::Receiver<Status>>);
+
+impl RequestFailure {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Option<Status> {
+        let reported = tokio::task::unconstrained(self.0.as_mut()?);
+        let Poll::Ready(reported) = pin!(reported).poll(cx) else {
+            return None;
+        };
+        self.0 = None;
+        reported.ok()
+    }
+}
