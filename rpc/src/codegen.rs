@@ -5,7 +5,7 @@ pub use std::{
     convert::Into,
     future::Future,
     marker::Send,
-    option::Option,
+    option::Option::{self, None, Some},
     result::Result as StdResult,
     string::String,
     sync::{Arc, OnceLock},
@@ -32,10 +32,10 @@ pub use crate::{
     method::{Fingerprint, MethodDescriptor, Priority, ServiceDescriptor, Shape},
     proto::{
         self, DecodeError, Field, FieldInfo, FieldType, Fields, Input, Key, NumberInfo, Numbered,
-        Schema, TypeBody, TypeInfo, Value, ValueType, VariantInfo, VariantPayload, WireType,
-        convert, delimited,
+        Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo, VariantPayload,
+        WireType, convert, delimited,
         field::{self, describe as describe_value, put_nested},
-        prost_field, serial,
+        prost_field, record, serial,
     },
     server::{Call, Server, Service},
     status::{Result, Status},
@@ -44,7 +44,7 @@ pub use crate::{
 /// Result of a service for one call. The name is short because it occurs in every expansion.
 pub type Answer = Result<Response>;
 
-/// Implements `Message` for a type that has [`Fields`] and `Serial`.
+/// Implements `Message` for a type that has [`Fields`] and `Serial`. With `#[inline]`, the compiler generates only the code that is used.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __message {
@@ -59,6 +59,7 @@ macro_rules! __message {
                 $crate::codegen::encode(self, codec, out)
             }
 
+            #[inline]
             fn other_bytes(&self, codec: $crate::codegen::Codec) -> $crate::codegen::Option<usize> {
                 $crate::codegen::other_bytes(self, codec)
             }
@@ -71,6 +72,7 @@ macro_rules! __message {
                 $crate::codegen::decode(codec, &bytes)
             }
 
+            #[inline]
             fn describe(schema: &mut $crate::codegen::Schema) -> $crate::codegen::String {
                 $crate::codegen::describe_value::<Self>(schema)
             }
@@ -86,9 +88,7 @@ macro_rules! __message {
 
             #[inline]
             fn put(&self, out: &mut $crate::codegen::BytesMut) {
-                $crate::codegen::delimited(out, |out| {
-                    $crate::codegen::Fields::put_fields(self, out)
-                });
+                $crate::codegen::proto::put_message(self, out);
             }
 
             #[inline]
@@ -96,15 +96,14 @@ macro_rules! __message {
                 old: $crate::codegen::Option<Self>,
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                input.nested(|input| $crate::codegen::Fields::take_fields(old, input))
+                $crate::codegen::proto::take_message(old, input)
             }
 
+            #[inline]
             fn absent(
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                input.absent(|input| {
-                    $crate::codegen::Fields::take_fields($crate::codegen::Option::None, input)
-                })
+                $crate::codegen::proto::absent_message(input)
             }
 
             $crate::__value_by_serde!(Fields);
@@ -300,6 +299,7 @@ macro_rules! __single {
 #[macro_export]
 macro_rules! __value_by_serde {
     ($kind:ident) => {
+        #[inline]
         fn value_type(schema: &mut $crate::codegen::Schema) -> $crate::codegen::ValueType {
             schema.declare::<Self>(<Self as $crate::codegen::$kind>::INFO)
         }

@@ -6,7 +6,8 @@ use syn::{DeriveInput, Ident, Type};
 
 use super::{
     model::{Field, Kind, Message, Number, Payload, Reserved, Variant, name, snake, value_name},
-    paths::{pattern, slots, trait_function},
+    paths::{field_function, trait_function},
+    record::record,
     serial::serial,
 };
 
@@ -41,37 +42,20 @@ fn expand_struct(message: &Message, fields: &[Field]) -> TokenStream {
         let fields = field_infos(fields);
         quote!(Message(&[#fields]))
     });
-    let pattern = pattern(&quote!(Self), fields);
-    let put = put_fields(fields);
-    let take = take_fields(
-        message,
-        &quote!(Self),
-        fields,
-        &quote!(old),
-        &quote!(__rpc::Option::Some(#pattern)),
-    );
-    let serial = serial(message);
+    let record = record(ident, None, fields);
+    let is_unit = message
+        .is_unit
+        .then(|| quote! { const IS_UNIT: bool = true; });
     quote! {
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
 
-            impl __rpc::Fields for #ident {
+            impl __rpc::Struct for #ident {
                 const INFO: &'static __rpc::TypeInfo = #info;
-
-                fn put_fields(&self, out: &mut __rpc::BytesMut) {
-                    let #pattern = self;
-                    #put
-                }
-
-                fn take_fields(
-                    old: __rpc::Option<Self>,
-                    input: &mut __rpc::Input<'_>,
-                ) -> __rpc::Result<Self, __rpc::DecodeError> {
-                    #take
-                }
+                #is_unit
             }
 
-            #serial
+            #record
             ::blixard_rpc::__message!(#ident);
         };
     }
@@ -110,10 +94,8 @@ fn expand_oneof(
                 };
                 quote!(#path(f0) => #put(f0, #tag, out),)
             }
-            Payload::Fields { fields, .. } => {
-                let pattern = pattern(&path, fields);
-                let put = put_fields(fields);
-                quote!(#pattern => __rpc::put_nested(#tag, out, |out| { #put }),)
+            Payload::Fields { .. } => {
+                quote!(#path { .. } => __rpc::put_nested(#tag, out, |out| __rpc::record::put::<#tag, _>(self, out)),)
             }
         }
     });
@@ -143,22 +125,18 @@ fn expand_oneof(
                     slot = f0.map(#path);
                 }
             }
-            Payload::Fields { fields, .. } => {
-                let pattern = pattern(&path, fields);
-                let take = take_fields(
-                    message,
-                    &path,
-                    fields,
-                    &quote!(old),
-                    &quote!(__rpc::Option::Some(#pattern)),
-                );
+            Payload::Fields { .. } => {
                 quote! {
                     let old = slot.take();
-                    slot = __rpc::Option::Some(input.message(wire, |input| { #take })#within);
+                    slot = __rpc::Option::Some(input.message(wire, |input| __rpc::record::take::<#tag, _>(old, input))#within);
                 }
             }
         };
         quote!(#tag => { #body })
+    });
+    let records = variants.iter().filter_map(|it| match &it.payload {
+        Payload::Fields { fields, .. } => Some(record(ident, Some((it.tag, &it.ident)), fields)),
+        _ => None,
     });
     let none = match unknown {
         Some((unknown, _)) => quote!(__rpc::Result::Ok(Self::#unknown)),
@@ -199,6 +177,7 @@ fn expand_oneof(
                 }
             }
 
+            #(#records)*
             #serial
             ::blixard_rpc::__message!(#ident);
         };
@@ -347,70 +326,4 @@ fn variant_info(variant: &Variant) -> TokenStream {
 fn variant_path(variant: &Variant) -> TokenStream {
     let ident = &variant.ident;
     quote!(Self::#ident)
-}
-
-/// Generates code that writes the fields in the order of their tags, as prost does.
-fn put_fields(fields: &[Field]) -> TokenStream {
-    let mut order: Vec<_> = fields.iter().zip(slots(fields)).collect();
-    order.sort_by_key(|(field, _)| field.tag);
-    order
-        .into_iter()
-        .map(|(field, slot)| {
-            let tag = Literal::u32_unsuffixed(field.tag);
-            let put = field_function(field, "put");
-            quote!(#put(#slot, #tag, out);)
-        })
-        .collect()
-}
-
-/// Generates code that reads fields until the input is empty.
-fn take_fields(
-    message: &Message,
-    path: &TokenStream,
-    fields: &[Field],
-    old: &TokenStream,
-    pattern: &TokenStream,
-) -> TokenStream {
-    let type_name = name(&message.ident);
-    let slots = slots(fields);
-    let idents = fields.iter().map(|field| &field.ident);
-    let takes = fields.iter().zip(&slots).map(|(field, slot)| {
-        let tag = Literal::u32_unsuffixed(field.tag);
-        let field_name = name(&field.ident);
-        let take = field_function(field, "take");
-        quote! {
-            #tag => #take(&mut #slot, wire, input)
-                .map_err(|error| error.within(#type_name, #field_name))?,
-        }
-    });
-    let finishes = fields.iter().zip(&slots).map(|(field, slot)| {
-        let finish = field_function(field, "finish");
-        quote!(#finish(#slot, input)?)
-    });
-    let none = slots.iter().map(|_| quote!(__rpc::Option::None));
-    let let_slots = if fields.is_empty() {
-        quote!(let _ = #old;)
-    } else {
-        quote! {
-            let (#(mut #slots,)*) = match #old {
-                #pattern => (#(__rpc::Option::Some(#slots),)*),
-                _ => (#(#none,)*),
-            };
-        }
-    };
-    quote! {
-        #let_slots
-        while let __rpc::Option::Some((tag, wire)) = input.key()? {
-            match tag {
-                #(#takes)*
-                _ => input.skip(tag, wire)?,
-            }
-        }
-        __rpc::Result::Ok(#path { #(#idents: #finishes),* })
-    }
-}
-
-/// Returns the path of the trait function `method` for a field.
-fn field_function(field: &Field, method: &str) -> TokenStream {
-    trait_function(&field.ty, &field.by, method)
 }

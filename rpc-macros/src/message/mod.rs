@@ -6,6 +6,7 @@ mod expand;
 mod model;
 mod parse;
 mod paths;
+mod record;
 mod serial;
 
 pub(crate) use attribute::attribute;

@@ -27,3 +27,8 @@ pub(super) fn trait_function(ty: &Type, by: &TokenStream, method: &str) -> Token
 pub(super) fn slots(fields: &[Field]) -> Vec<Ident> {
     (0..fields.len()).map(|at| format_ident!("f{at}")).collect()
 }
+
+/// Returns the path of the trait function `method` for a field.
+pub(super) fn field_function(field: &Field, method: &str) -> TokenStream {
+    trait_function(&field.ty, &field.by, method)
+}

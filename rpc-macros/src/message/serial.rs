@@ -1,4 +1,4 @@
-//! Generates the code that reads and writes a message in the data model of serde, on which postcard is based.
+//! Generates the code that reads and writes an enum in the data model of serde, on which postcard is based.
 //!
 //! The derives of serde are not used: they conflict with the derives of the user, and with `#![forbid(..)]` of the lints that they allow.
 
@@ -7,39 +7,25 @@ use quote::quote;
 use syn::{Ident, Type, parse_quote};
 
 use super::{
-    model::{Field, Kind, Message, Payload, name},
-    paths::{pattern, slots, trait_function},
+    model::{Kind, Message, Payload, name},
+    paths::trait_function,
 };
 
 /// Generates the implementation of `Serial`, for code in which `__rpc` stands for the runtime.
 pub(super) fn serial(message: &Message) -> TokenStream {
     let ident = &message.ident;
-    let type_name = name(ident);
     let mut helpers = Helpers {
         ident,
         items: Vec::new(),
     };
     let (write, read) = match &message.kind {
-        Kind::Struct(_) if message.is_unit => (
-            quote!(__out.serialize_unit_struct(#type_name)),
-            quote!(__rpc::serial::unit(__input, #type_name).map(|()| Self)),
-        ),
-        Kind::Struct(fields) => {
-            let (pattern, count) = (pattern(&quote!(Self), fields), fields.len());
-            let (record, write) = helpers.record(&quote!(Self), fields, &quote!(SerializeStruct));
-            (
-                quote! {
-                    let #pattern = self;
-                    let mut __out = __out.serialize_struct(#type_name, #count)?;
-                    #write
-                },
-                quote!(__rpc::serial::record::<#record, _, _>(__input, #type_name)),
-            )
-        }
         Kind::Oneof { variants, unknown } => {
-            let mut all: Vec<_> = variants.iter().map(|it| (&it.ident, &it.payload)).collect();
+            let mut all: Vec<_> = variants
+                .iter()
+                .map(|it| (&it.ident, it.tag, &it.payload))
+                .collect();
             if let Some((unknown, place)) = unknown {
-                all.insert(*place, (unknown, &Payload::Unit));
+                all.insert(*place, (unknown, 0, &Payload::Unit));
             }
             helpers.variants(&all)
         }
@@ -50,13 +36,13 @@ pub(super) fn serial(message: &Message) -> TokenStream {
             };
             let mut all: Vec<_> = numbers
                 .iter()
-                .map(|it| (&it.ident, &Payload::Unit))
+                .map(|it| (&it.ident, 0, &Payload::Unit))
                 .collect();
-            all.insert(unknown.1, (&unknown.0, &number));
+            all.insert(unknown.1, (&unknown.0, 0, &number));
             helpers.variants(&all)
         }
-        // The inner value is read and written in place of the struct.
-        Kind::Newtype { .. } => return TokenStream::new(),
+        // The runtime has the implementations for structs.
+        Kind::Struct(_) | Kind::Newtype { .. } => return TokenStream::new(),
     };
     let helpers = helpers.items;
     quote! {
@@ -101,53 +87,13 @@ impl Helpers<'_> {
         quote!(__rpc::serial::FieldOf::<#number, Self, _>)
     }
 
-    /// Adds the helpers of a struct or of a variant with fields. Returns the number of the record, and code that writes its fields.
-    fn record(
-        &mut self,
-        path: &TokenStream,
-        fields: &[Field],
-        writer: &TokenStream,
-    ) -> (Literal, TokenStream) {
-        let parts: Vec<_> = fields.iter().map(|it| self.field(&it.ty, &it.by)).collect();
-        let idents: Vec<_> = fields.iter().map(|it| &it.ident).collect();
-        let names: Vec<_> = fields.iter().map(|it| name(&it.ident)).collect();
-        let positions = (0..fields.len()).map(Literal::usize_unsuffixed);
-        let (ident, number, slots) = (self.ident, self.next_number(), slots(fields));
-        self.items.push(quote! {
-            impl __rpc::serial::Record<#number> for #ident {
-                const FIELDS: &'static [&'static str] = &[#(#names),*];
-
-                #[inline]
-                fn from_list<'de, __A: __rpc::serde::de::SeqAccess<'de>>(mut __input: __A) -> __rpc::Result<Self, __A::Error> {
-                    __rpc::Result::Ok(#path { #(#idents: #parts::element(&mut __input, #names)?),* })
-                }
-
-                fn from_map<'de, __A: __rpc::serde::de::MapAccess<'de>>(mut __input: __A) -> __rpc::Result<Self, __A::Error> {
-                    #(let mut #slots = __rpc::Option::None;)*
-                    while let __rpc::Option::Some(__key) = __rpc::serial::key::<#number, Self, _>(&mut __input)? {
-                        match __key {
-                            #(#positions => #parts::entry(&mut __input, #names, &mut #slots)?,)*
-                            _ => __rpc::serial::skip(&mut __input)?,
-                        }
-                    }
-                    __rpc::Result::Ok(#path { #(#idents: __rpc::serial::present::<_, __A::Error>(#slots, #names)?),* })
-                }
-            }
-        });
-        let write = quote! {
-            #(__rpc::serde::ser::#writer::serialize_field(&mut __out, #names, &#parts::new(#slots))?;)*
-            __rpc::serde::ser::#writer::end(__out)
-        };
-        (number, write)
-    }
-
-    /// Adds the helpers of an enum. Returns the code that writes the enum, and the code that reads it.
-    fn variants(&mut self, variants: &[(&Ident, &Payload)]) -> (TokenStream, TokenStream) {
+    /// Adds the helpers of an enum with these names, tags and payloads. Returns the code that writes the enum, and the code that reads it.
+    fn variants(&mut self, variants: &[(&Ident, u32, &Payload)]) -> (TokenStream, TokenStream) {
         let ident = self.ident;
         let type_name = name(ident);
-        let names: Vec<_> = variants.iter().map(|(ident, _)| name(ident)).collect();
+        let names: Vec<_> = variants.iter().map(|(ident, ..)| name(ident)).collect();
         let (mut writes, mut reads) = (Vec::new(), Vec::new());
-        for (position, ((variant, payload), name)) in variants.iter().zip(&names).enumerate() {
+        for (position, ((variant, tag, payload), name)) in variants.iter().zip(&names).enumerate() {
             let (path, position) = (quote!(Self::#variant), Literal::usize_unsuffixed(position));
             let head = quote!(#type_name, #position, #name);
             let (write, read) = match payload {
@@ -167,16 +113,11 @@ impl Helpers<'_> {
                         quote!(#part::variant(__input).map(#path)),
                     )
                 }
-                Payload::Fields { fields, .. } => {
-                    let (pattern, count) = (pattern(&path, fields), fields.len());
-                    let (record, write) =
-                        self.record(&path, fields, &quote!(SerializeStructVariant));
+                Payload::Fields { .. } => {
+                    let tag = Literal::u32_unsuffixed(*tag);
                     (
-                        quote!(#pattern => {
-                            let mut __out = __out.serialize_struct_variant(#head, #count)?;
-                            #write
-                        }),
-                        quote!(__rpc::serial::record_variant::<#record, _, _>(__input)),
+                        quote!(#path { .. } => __rpc::record::write_variant::<#tag, _, _>(self, #position, #name, __out)),
+                        quote!(__rpc::record::read_variant::<#tag, _, _>(__input)),
                     )
                 }
             };

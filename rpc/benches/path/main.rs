@@ -8,10 +8,12 @@
 mod frames;
 mod pipe;
 
-use std::{error::Error, sync::Arc};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use blixard_rpc::{
     Channel, Memory, Result, Router, iroh_service,
+    middleware::{Authorize, Caller, Deadline, Limit, Measure, Retry, Trace},
+    observe::Metrics,
     link::{CallCount, Connection, Limits, LivenessConfig, Peaks, Services, serve},
 };
 use bytes::Bytes;
@@ -32,17 +34,15 @@ impl Bench for Answers {
     }
 }
 
+const USAGE: &str = "path frames|grpc|lane|memory|authorize|deadline|limit|measure|retry|trace IN_FLIGHT CALLS";
+
 fn main() -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let (way, in_flight, calls) = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [
-            way @ ("frames" | "grpc" | "lane" | "memory"),
-            in_flight,
-            calls,
-        ] => (way, in_flight.parse()?, calls.parse()?),
         // `cargo bench` and `cargo test --benches` only check that the program runs.
         ["--bench" | "--test", ..] | [] => ("lane", 64, 1000),
-        _ => return Err("path frames|grpc|lane|memory IN_FLIGHT CALLS".into()),
+        [way, in_flight, calls] => (way, in_flight.parse()?, calls.parse()?),
+        _ => return Err(USAGE.into()),
     };
     if way == "frames" {
         return frames::run(calls);
@@ -56,10 +56,10 @@ fn main() -> Outcome<()> {
 async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
     let router = Router::new().add(BenchServer::new(Answers));
     let (_drain, stop) = watch::channel(None);
-    let channel = if way == "memory" {
-        Channel::new(Memory::new(router))
-    } else if way == "grpc" {
+    let channel = if way == "grpc" {
         over_grpc(router).await?
+    } else if way != "lane" {
+        Channel::new(Memory::new(layered(router, way)?))
     } else {
         let services = Services::new(router.services());
         let (here, there) = pipe::pair();
@@ -82,6 +82,20 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
         Channel::new(connection)
     };
     drive(BenchClient::new(channel), in_flight, calls).await
+}
+
+/// Adds the middleware with this name. Its cost is the difference to `memory`.
+fn layered(router: Router, name: &str) -> Outcome<Router> {
+    Ok(match name {
+        "memory" => router,
+        "authorize" => router.layer(Authorize::new(|_: &Caller<'_>| Ok(()))),
+        "deadline" => router.layer(Deadline::default_of(Duration::from_secs(60))),
+        "limit" => router.layer(Limit::new("bench", 1000)),
+        "measure" => router.layer(Measure::server(&Metrics::new())),
+        "retry" => router.layer(Retry::new()),
+        "trace" => router.layer(Trace::server()),
+        _ => return Err(USAGE.into()),
+    })
 }
 
 #[cfg(all(unix, feature = "grpc"))]

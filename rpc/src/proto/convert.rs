@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serializer, de};
 use super::{
     DecodeError, Field, FieldType, Input, Schema, Value,
     collection::{Part, deserialize_list},
+    record::{record_functions, via},
 };
 
 /// Converts `T` to a value that can be sent, and back.
@@ -80,6 +81,8 @@ where
     note = "the field can also be an `Option` or a `Vec` of such a type"
 )]
 pub trait ConvertedField<C, Shape>: Sized {
+    record_functions!(ViaConversion<C, Shape>);
+
     /// Type that is sent instead.
     type Sent: Field;
 
@@ -136,6 +139,8 @@ pub trait ConvertedField<C, Shape>: Sized {
         Self::from(Field::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }
+
+via!(ViaConversion<C, Shape>: ConvertedField<C, Shape>);
 
 /// Shape of a single value.
 #[derive(Debug)]

@@ -2,8 +2,10 @@
 
 use std::cell::Cell;
 
-use bytes::{BufMut, BytesMut};
-use prost::encoding::{WireType, encode_varint, encoded_len_varint};
+use bytes::BytesMut;
+use prost::encoding::{WireType, encode_varint};
+
+use super::length::{OpenLength, announce};
 
 thread_local! {
     static REFUSED: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -46,36 +48,22 @@ pub(super) fn varint(value: u64, out: &mut BytesMut) {
 
 /// Writes the output of `body`, preceded by its length.
 ///
-/// The length is not known in advance. One byte is reserved for it, and the output is moved in the rare case that the length needs more.
-/// This is cheaper than computing the length first, in particular for nested messages.
+/// The length is not known in advance. One byte is reserved for it, and the output is moved if the length needs more. This is cheaper than
+/// computing the length first, in particular for nested messages. Large strings and bytes are not moved: the room for all lengths around
+/// them grows before they are written. Positions in `out` therefore do not stay valid while `body` encodes a message.
 #[inline]
 pub fn delimited(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
-    let at = out.len();
-    out.put_u8(0);
+    let length = OpenLength::new(out);
     body(out);
-    let len = out.len() - at - 1;
-    if len < 0x80 {
-        out[at] = len as u8;
-    } else {
-        widen(out, at, len);
-    }
+    length.close(out);
 }
 
 /// Writes bytes, preceded by their length.
 #[inline]
 pub(super) fn slice(bytes: &[u8], out: &mut BytesMut) {
     varint(bytes.len() as u64, out);
+    announce(bytes.len(), out);
     out.extend_from_slice(bytes);
-}
-
-/// Makes room at `at` for a length that needs more than one byte, and writes the length.
-fn widen(out: &mut BytesMut, at: usize, len: usize) {
-    let width = encoded_len_varint(len as u64);
-    let mut zeros = [0; MAX_VARINT_BYTES];
-    out.extend_from_slice(&zeros[..width - 1]);
-    out.copy_within(at + 1..at + 1 + len, at + width);
-    encode_varint(len as u64, &mut zeros.as_mut_slice());
-    out[at..at + width].copy_from_slice(&zeros[..width]);
 }
 
 /// Maximum length of a varint in bytes: 64 bits in groups of seven.
@@ -84,6 +72,51 @@ const MAX_VARINT_BYTES: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Writes `depth` levels, each with bytes before and after the next level.
+    fn nest(depth: usize, sizes: [usize; 3], is_one_pass: bool, out: &mut BytesMut) {
+        let bytes = |len| (0..len).map(|it| (it + depth) as u8).collect::<Vec<_>>();
+        if depth == 0 {
+            return slice(&bytes(sizes[1]), out);
+        }
+        slice(&bytes(sizes[0]), out);
+        if is_one_pass {
+            delimited(out, |out| nest(depth - 1, sizes, true, out));
+        } else {
+            let mut inner = BytesMut::new();
+            nest(depth - 1, sizes, false, &mut inner);
+            slice(&inner, out);
+        }
+        slice(&bytes(sizes[2]), out);
+    }
+
+    #[test]
+    fn nested_lengths_are_as_short_as_possible() {
+        for depth in [1, 2, 7, 50, 300] {
+            for inner in [0, 126, 1024, 40_000].into_iter().chain(16_370..16_386) {
+                for sizes in [[0, inner, 0], [3, inner, 1024], [1100, inner, 1]] {
+                    let [ours, theirs] = [true, false].map(|is_one_pass| {
+                        let mut out = BytesMut::new();
+                        nest(depth, sizes, is_one_pass, &mut out);
+                        out
+                    });
+                    assert!(ours == theirs, "{depth} levels of {sizes:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn other_buffers_and_panics_leave_open_lengths_alone() {
+        let mut out = BytesMut::new();
+        delimited(&mut out, |out| {
+            nest(2, [5000; 3], true, &mut BytesMut::new());
+            let panics = || delimited(&mut BytesMut::new(), |_| panic!("in a conversion"));
+            assert!(std::panic::catch_unwind(panics).is_err());
+            slice(&[7; 2000], out);
+        });
+        assert_eq!(out[..5], [0xd2, 0x0f, 0xd0, 0x0f, 7]);
+    }
 
     #[test]
     fn lengths_of_all_widths() {

@@ -14,6 +14,7 @@ use super::{
     DecodeError, FieldType, Input, Schema, ValueType,
     collection::{Map, Part, deserialize_list, deserialize_map},
     encode::{delimited, key},
+    record::{record_functions, via},
 };
 
 /// A type that can be a single value in a field: a number, a string, a message or an enum.
@@ -88,6 +89,8 @@ pub trait Value: Sized + Send + 'static {
     note = "Option, Vec and maps cannot be nested: put the inner one into a message"
 )]
 pub trait Field: Sized {
+    record_functions!(ViaField);
+
     /// Writes the field with its key, once or several times.
     #[doc(hidden)]
     fn put(&self, tag: u32, out: &mut BytesMut);
@@ -114,6 +117,8 @@ pub trait Field: Sized {
     #[doc(hidden)]
     fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
 }
+
+via!(ViaField<>: Field);
 
 /// A type that can be the key of a map.
 #[diagnostic::on_unimplemented(

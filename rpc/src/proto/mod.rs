@@ -16,9 +16,12 @@ mod error;
 pub mod field;
 mod fields;
 mod foreign;
+mod length;
 mod overhead;
 #[doc(hidden)]
 pub mod prost_field;
+#[doc(hidden)]
+pub mod record;
 mod scalar;
 mod schema;
 #[doc(hidden)]
@@ -42,7 +45,7 @@ pub use encode::delimited;
 pub(crate) use encode::refused;
 pub use error::DecodeError;
 pub use field::{Field, Key, Value};
-pub use fields::{Fields, Numbered};
+pub use fields::{Fields, Numbered, Struct, absent_message, put_message, take_message};
 pub use overhead::encoded_limit_bytes;
 pub use prost::encoding::WireType;
 pub(crate) use scalar::{SLICE, SLICED};

@@ -15,6 +15,8 @@ use super::{
     collection::{Map, Part, deserialize_list, deserialize_map},
     encode::{delimited, key, varint},
     field::{Wire, WireRef},
+    length::announce,
+    record::{record_functions, via},
 };
 
 /// A type that a field with `#[prost]` can have. The compiler infers `Shape`, which prevents the implementations from overlapping.
@@ -25,6 +27,8 @@ use super::{
     note = "a field with `#[prost]` is such a type, or an Option, Box, Vec, HashMap or BTreeMap of it; other fields do not need the attribute"
 )]
 pub trait ProstField<Shape>: Sized {
+    record_functions!(ViaProst<Shape>);
+
     #[doc(hidden)]
     fn put(&self, tag: u32, out: &mut BytesMut);
 
@@ -53,6 +57,8 @@ pub trait ProstField<Shape>: Sized {
     #[doc(hidden)]
     fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
 }
+
+via!(ViaProst<Shape>: ProstField<Shape>);
 
 /// A type that a variant with `#[prost]` can hold: a message, or a boxed message.
 #[diagnostic::on_unimplemented(
@@ -109,7 +115,9 @@ pub struct Mapped<K>(PhantomData<K>);
 impl<M: Message + Default + 'static> ProstField<One> for M {
     fn put(&self, tag: u32, out: &mut BytesMut) {
         key(tag, WireType::LengthDelimited, out);
-        varint(self.encoded_len() as u64, out);
+        let len = self.encoded_len();
+        varint(len as u64, out);
+        announce(len, out);
         self.encode_raw(out);
     }
 

@@ -1,6 +1,6 @@
 //! [`Serial`]: structs and enums in the data model of serde. `#[message]` implements the traits of this module.
 //!
-//! The result in every format equals that of serde's derives. A message has several fields and records, which the constant `N` distinguishes.
+//! The result in every format equals that of serde's derives. The constant `N` distinguishes the variants of an enum.
 
 #![allow(missing_docs, reason = "only generated code uses these items")]
 
@@ -8,10 +8,7 @@ use std::{fmt, marker::PhantomData};
 
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
-    de::{
-        DeserializeSeed, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess,
-        Visitor,
-    },
+    de::{DeserializeSeed, EnumAccess, Error, VariantAccess, Visitor},
 };
 
 /// Reads and writes a message, independently of its own implementations of serde's traits.
@@ -29,13 +26,6 @@ pub trait HasField<const N: usize, T> {
     fn read<'de, D: Deserializer<'de>>(input: D) -> Result<T, D::Error>;
 }
 
-/// Reads a struct, or a variant with fields.
-pub trait Record<const N: usize>: Sized {
-    const FIELDS: &'static [&'static str];
-    fn from_list<'de, A: SeqAccess<'de>>(input: A) -> Result<Self, A::Error>;
-    fn from_map<'de, A: MapAccess<'de>>(input: A) -> Result<Self, A::Error>;
-}
-
 /// Reads an enum.
 pub trait Variants: Sized {
     const VARIANTS: &'static [&'static str];
@@ -44,7 +34,7 @@ pub trait Variants: Sized {
 
 /// Value of a field of the message `M`, or a reference to the value.
 #[derive(Debug)]
-pub struct FieldOf<const N: usize, M, T>(T, PhantomData<M>);
+pub struct FieldOf<const N: usize, M, T>(pub(super) T, PhantomData<M>);
 
 impl<const N: usize, M, T> FieldOf<N, M, T> {
     #[inline]
@@ -54,31 +44,6 @@ impl<const N: usize, M, T> FieldOf<N, M, T> {
 }
 
 impl<const N: usize, M: HasField<N, T>, T> FieldOf<N, M, T> {
-    /// Reads the field from a format without names.
-    #[inline]
-    pub fn element<'de, A: SeqAccess<'de>>(
-        input: &mut A,
-        name: &'static str,
-    ) -> Result<T, A::Error> {
-        match input.next_element::<Self>() {
-            Ok(Some(field)) => Ok(field.0),
-            Ok(None) => Err(Error::missing_field(name)),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Reads the field after its name.
-    pub fn entry<'de, A: MapAccess<'de>>(
-        input: &mut A,
-        name: &'static str,
-        slot: &mut Option<T>,
-    ) -> Result<(), A::Error> {
-        match slot.replace(input.next_value::<Self>()?.0) {
-            Some(_) => Err(Error::duplicate_field(name)),
-            None => Ok(()),
-        }
-    }
-
     /// Reads the only value of a variant.
     #[inline]
     pub fn variant<'de, A: VariantAccess<'de>>(input: A) -> Result<T, A::Error> {
@@ -100,28 +65,6 @@ impl<'de, const N: usize, M: HasField<N, T>, T> Deserialize<'de> for FieldOf<N, 
     }
 }
 
-/// Reads a struct without braces.
-pub fn unit<'de, D: Deserializer<'de>>(input: D, name: &'static str) -> Result<(), D::Error> {
-    input.deserialize_unit_struct(name, IgnoredAny).map(drop)
-}
-
-/// Reads a struct.
-#[inline]
-pub fn record<'de, const N: usize, M: Record<N>, D: Deserializer<'de>>(
-    input: D,
-    name: &'static str,
-) -> Result<M, D::Error> {
-    input.deserialize_struct(name, M::FIELDS, RecordVisitor(PhantomData))
-}
-
-/// Reads the fields of a variant.
-#[inline]
-pub fn record_variant<'de, const N: usize, M: Record<N>, A: VariantAccess<'de>>(
-    input: A,
-) -> Result<M, A::Error> {
-    input.struct_variant(M::FIELDS, RecordVisitor(PhantomData))
-}
-
 /// Reads an enum.
 #[inline]
 pub fn variants<'de, M: Variants, D: Deserializer<'de>>(
@@ -131,45 +74,9 @@ pub fn variants<'de, M: Variants, D: Deserializer<'de>>(
     input.deserialize_enum(name, M::VARIANTS, EnumVisitor(PhantomData))
 }
 
-/// Reads the name of the next field, and returns its position.
-pub fn key<'de, const N: usize, M: Record<N>, A: MapAccess<'de>>(
-    input: &mut A,
-) -> Result<Option<usize>, A::Error> {
-    input.next_key_seed(Position(M::FIELDS))
-}
-
-/// Skips the value of an unknown field.
-pub fn skip<'de, A: MapAccess<'de>>(input: &mut A) -> Result<(), A::Error> {
-    input.next_value::<IgnoredAny>().map(drop)
-}
-
-/// Returns the value of a field that must have been read.
-pub fn present<T, E: Error>(slot: Option<T>, name: &'static str) -> Result<T, E> {
-    slot.ok_or_else(|| E::missing_field(name))
-}
-
 #[cold]
 pub fn unknown_variant<T, E: Error>(name: &str) -> Result<T, E> {
     Err(E::custom(format_args!("unknown variant of {name}")))
-}
-
-struct RecordVisitor<const N: usize, M>(PhantomData<M>);
-
-impl<'de, const N: usize, M: Record<N>> Visitor<'de> for RecordVisitor<N, M> {
-    type Value = M;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a struct with the fields {:?}", M::FIELDS)
-    }
-
-    #[inline]
-    fn visit_seq<A: SeqAccess<'de>>(self, input: A) -> Result<M, A::Error> {
-        M::from_list(input)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, input: A) -> Result<M, A::Error> {
-        M::from_map(input)
-    }
 }
 
 struct EnumVisitor<M>(PhantomData<M>);
@@ -189,7 +96,7 @@ impl<'de, M: Variants> Visitor<'de> for EnumVisitor<M> {
 }
 
 /// Reads one of these names, or its position. An unknown name has a position after all others.
-struct Position(&'static [&'static str]);
+pub(super) struct Position(pub(super) &'static [&'static str]);
 
 impl<'de> DeserializeSeed<'de> for Position {
     type Value = usize;

@@ -1,6 +1,6 @@
 //! [`Router`]: combines several services into one [`Dispatch`].
 
-use std::{fmt, future::ready, sync::Arc};
+use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use super::{
     lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
@@ -57,21 +57,18 @@ impl Router {
         descriptor: &'static ServiceDescriptor,
         dispatch: impl Dispatch,
     ) -> Self {
-        let Err(place) = self.services.find(descriptor.name) else {
-            panic!(
-                "the router has a service named {:?} already",
-                descriptor.name
-            );
-        };
-        let mut entries = self.services.entries.to_vec();
-        entries.insert(
-            place,
-            Entry {
-                descriptor,
-                dispatch: Channel::new(dispatch),
-            },
+        assert!(
+            self.services.find(descriptor.name).is_none(),
+            "the router has a service named {:?} already",
+            descriptor.name
         );
-        self.services.set(entries);
+        let entry = Entry {
+            descriptor,
+            dispatch: Channel::new(dispatch),
+        };
+        let table = self.table();
+        table.by_address.insert(address(descriptor), entry.clone());
+        table.by_name.insert(descriptor.name, entry);
         self.rebuild()
     }
 
@@ -90,9 +87,10 @@ impl Router {
 
     /// Removes the service with this descriptor, if the router has it.
     pub(crate) fn without(mut self, service: &'static ServiceDescriptor) -> Self {
-        let mut entries = self.services.entries.to_vec();
-        entries.retain(|entry| !std::ptr::eq(entry.descriptor, service));
-        self.services.set(entries);
+        let table = self.table();
+        if table.by_address.remove(&address(service)).is_some() {
+            table.by_name.remove(service.name);
+        }
         self.rebuild()
     }
 
@@ -108,7 +106,11 @@ impl Router {
 
     /// Returns the services, ordered by name. A server sends this list to the client at the start of a connection.
     pub fn services(&self) -> impl ExactSizeIterator<Item = &'static ServiceDescriptor> + '_ {
-        self.services.entries.iter().map(|entry| entry.descriptor)
+        self.services
+            .table
+            .by_name
+            .values()
+            .map(|entry| entry.descriptor)
     }
 
     /// Returns the standing of a peer, as reported by the [layers](Layer::standing). Returns `None` if no layer distinguishes callers.
@@ -122,6 +124,12 @@ impl Router {
     pub fn permits(&self, peer: &Peer, path: &str) -> bool {
         let mut layers = self.layers.iter();
         layers.all(|layer| layer.permits_erased(peer, path))
+    }
+
+    /// Returns the table for a change. The layers are dropped first, because a table that they share would have to be copied.
+    fn table(&mut self) -> &mut Table {
+        self.layered = None;
+        Arc::make_mut(&mut self.services.table)
     }
 
     fn rebuild(mut self) -> Self {
@@ -214,12 +222,15 @@ pub(crate) struct DryRun;
 /// The services without layers.
 #[derive(Clone, Default)]
 struct Services {
-    /// Ordered by name.
-    entries: Arc<[Entry]>,
-    /// The addresses of the descriptors, ordered, each with the index of its entry. A call that refers to its method by descriptor is
-    /// routed without comparing names.
-    addresses: Arc<[(usize, usize)]>,
+    table: Arc<Table>,
     fallback: Option<Channel>,
+}
+
+#[derive(Clone, Default)]
+struct Table {
+    by_name: BTreeMap<&'static str, Entry>,
+    /// By the address of the descriptor. A call that refers to its method by descriptor is routed without comparing names.
+    by_address: BTreeMap<usize, Entry>,
 }
 
 #[derive(Clone)]
@@ -229,30 +240,13 @@ struct Entry {
 }
 
 impl Services {
-    fn set(&mut self, entries: Vec<Entry>) {
-        let mut addresses: Vec<_> = entries
-            .iter()
-            .enumerate()
-            .map(|(place, entry)| (address(entry.descriptor), place))
-            .collect();
-        addresses.sort_unstable();
-        self.entries = entries.into();
-        self.addresses = addresses.into();
-    }
-
     /// Returns the entry whose descriptor is identical to `service`.
     fn known(&self, service: &'static ServiceDescriptor) -> Option<&Entry> {
-        let address = address(service);
-        let at = self
-            .addresses
-            .binary_search_by_key(&address, |(address, _)| *address)
-            .ok()?;
-        self.entries.get(self.addresses[at].1)
+        self.table.by_address.get(&address(service))
     }
 
-    fn find(&self, name: &str) -> Result<usize, usize> {
-        self.entries
-            .binary_search_by(|entry| entry.descriptor.name.cmp(name))
+    fn find(&self, name: &str) -> Option<&Entry> {
+        self.table.by_name.get(name)
     }
 
     fn lookup(&self, request: &Request) -> Result<(&Entry, &'static MethodDescriptor)> {
@@ -266,8 +260,7 @@ impl Services {
             Method::Known(method) => method.service().name,
             Method::Path(_) => service_of(path).ok_or_else(|| not_a_path(path))?,
         };
-        let place = self.find(name).map_err(|_| no_such_service(name))?;
-        let entry = &self.entries[place];
+        let entry = self.find(name).ok_or_else(|| no_such_service(name))?;
         let method = resolve(entry.descriptor, &request.method, request.codec)?;
         Ok((entry, method))
     }
@@ -277,7 +270,7 @@ impl Services {
     fn fallback_for(&self, request: &Request) -> Option<&Channel> {
         let fallback = self.fallback.as_ref()?;
         let path = request.method.path();
-        (is_plain(path) && self.find(service_of(path)?).is_err()).then_some(fallback)
+        (is_plain(path) && self.find(service_of(path)?).is_none()).then_some(fallback)
     }
 
     /// Returns the channel of the service, and resolves the method of the request.
@@ -310,15 +303,14 @@ impl Dispatch for Services {
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        match self.find(service.name) {
-            Ok(place) => self.entries[place].dispatch.codec(service),
-            Err(_) => Codec::Protobuf,
+        match self.known(service).or_else(|| self.find(service.name)) {
+            Some(entry) => entry.dispatch.codec(service),
+            None => Codec::Protobuf,
         }
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        let place = self.find(service_of(path)?).ok()?;
-        method_at(self.entries[place].descriptor, path)
+        method_at(self.find(service_of(path)?)?.descriptor, path)
     }
 }
 

@@ -133,10 +133,12 @@ impl Bench {
             timeout: self.session.max_time,
             rate: self.rate,
             total: self.total.unwrap_or(u64::MAX),
-            duration: self.duration.unwrap_or(if self.total.is_some() {
-                Duration::MAX
-            } else {
-                DURATION
+            duration: self.duration.unwrap_or_else(|| {
+                if self.total.is_some() {
+                    Duration::MAX
+                } else {
+                    DURATION
+                }
             }),
             start: Instant::now(),
             started: 0.into(),

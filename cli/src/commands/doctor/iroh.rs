@@ -83,7 +83,7 @@ pub(super) async fn paths(peer: &IrohPeer, limit: Duration, report: Report) {
     };
     let address = peer.address();
     stream::iter(&address.addrs)
-        .for_each_concurrent(MAX_CONCURRENT_CHECKS, |path| check(path))
+        .for_each_concurrent(MAX_CONCURRENT_CHECKS, &check)
         .await;
     if !address.is_empty() && address.relay_urls().next().is_none() {
         report.ok("relay", "none in the ticket; a server behind NAT needs one");

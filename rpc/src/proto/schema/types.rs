@@ -406,15 +406,20 @@ impl Schema {
 
     /// Declares a type and all types that it contains.
     pub fn declare<T: 'static>(&mut self, info: &'static TypeInfo) -> ValueType {
+        self.declare_type(identity::<T>(), info)
+    }
+
+    // Not generic, so that user crates do not compile it for each message.
+    fn declare_type(&mut self, rust: (TypeId, &'static str), info: &'static TypeInfo) -> ValueType {
         let proto = match info.body {
             TypeBody::Message(_) | TypeBody::Oneof { .. } => Type::Message,
             TypeBody::Enum { .. } => Type::Enum,
         };
-        if let Some(&place) = self.places.get(&TypeId::of::<T>()) {
+        if let Some(&place) = self.places.get(&rust.0) {
             self.last = place;
             return ValueType::named(proto, place);
         }
-        let place = self.add::<T>(self.full_name(info.name), info.docs, Body::Pending);
+        let place = self.add(rust, self.full_name(info.name), info.docs, Body::Pending);
         self.types[place].reserved = info.reserved;
         self.types[place].deprecated = info.deprecated;
         self.types[place].body = match info.body {
@@ -455,7 +460,12 @@ impl Schema {
     pub(crate) fn single<T: 'static>(&mut self, field: FieldType) -> String {
         self.last = match self.places.get(&TypeId::of::<T>()) {
             Some(&place) => place,
-            None => self.add::<T>(type_name::<T>().to_owned(), "", Body::Single(field)),
+            None => self.add(
+                identity::<T>(),
+                type_name::<T>().to_owned(),
+                "",
+                Body::Single(field),
+            ),
         };
         self.types[self.last].name.clone()
     }
@@ -550,23 +560,29 @@ impl Schema {
     fn external<T: 'static>(&mut self, name: String, import: Option<String>) -> ValueType {
         let place = match self.places.get(&TypeId::of::<T>()) {
             Some(&place) => place,
-            None => self.add::<T>(name, "", Body::External { import }),
+            None => self.add(identity::<T>(), name, "", Body::External { import }),
         };
         self.last = place;
         ValueType::named(Type::Message, place)
     }
 
-    fn add<T: 'static>(&mut self, name: String, docs: &'static str, body: Body) -> usize {
+    fn add(
+        &mut self,
+        (id, rust): (TypeId, &'static str),
+        name: String,
+        docs: &'static str,
+        body: Body,
+    ) -> usize {
         let place = self.types.len();
         self.types.push(TypeEntry {
             name,
-            rust: type_name::<T>().into(),
+            rust: rust.into(),
             docs: docs.into(),
             reserved: Reserved::NOTHING,
             deprecated: false,
             body,
         });
-        self.places.insert(TypeId::of::<T>(), place);
+        self.places.insert(id, place);
         place
     }
 
@@ -650,4 +666,8 @@ fn canonical(fields: &[Field]) -> String {
 
 fn braces(parts: impl Iterator<Item = String>) -> String {
     format!("{{ {} }}", parts.collect::<Vec<_>>().join(", "))
+}
+
+fn identity<T: 'static>() -> (TypeId, &'static str) {
+    (TypeId::of::<T>(), type_name::<T>())
 }

@@ -1,0 +1,17 @@
+//! Records: structs, and variants with fields, in protobuf and in serde.
+//!
+//! `#[message]` generates two functions for a record, which serve all formats: [`Record::emit`] passes the fields to a [`Sink`], and
+//! [`Record::assemble`] takes them from a [`Source`]. The design keeps the compile time of user crates low. Sinks and sources do not depend
+//! on the record, so that the code of a field is instantiated once per type. They also keep their first error, because an early return at
+//! each field makes the compiler's work grow with the square of the number of fields.
+
+#![allow(missing_docs, reason = "only generated code uses these items")]
+
+mod protobuf;
+mod serde;
+mod traits;
+
+pub use self::serde::{read_struct, read_variant, write_struct, write_variant};
+pub use protobuf::{put, take};
+pub use traits::{Layout, Record, Sink, Source, Via, filled};
+pub(super) use traits::{record_functions, via};
