@@ -4,22 +4,25 @@ use std::{
     env,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use crate::{
-    Outcome, link,
+    Outcome, growth, link,
     one::{Entry, STACKS},
+    plot,
     report::{Report, Row, machine},
     sample::Sample,
     table,
-    work::{WORKS, Work},
+    work::{Kind, WORKS, Work},
 };
 
 /// Settings of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub rounds: usize,
+    /// Time after which no further workload starts.
+    pub limit: Option<Duration>,
     pub time: Duration,
     pub workers: usize,
     /// Prefixes of `WORK STACK`, or of `STACK`. An empty list selects everything.
@@ -45,7 +48,16 @@ impl Plan {
 pub(crate) fn all(plan: &Plan) -> Outcome<()> {
     let here = env::current_exe()?;
     let counted = counted(&here);
-    let mut report = Report::default();
+    let file = plan
+        .json
+        .clone()
+        .unwrap_or_else(|| here.with_file_name("peers.json"));
+    let earlier = Report::resume(
+        (plan.json.is_some() || plan.more).then_some(&file),
+        machine(plan.workers),
+    )?;
+    eprintln!("the results are saved in {}", file.display());
+    let (mut report, begin) = (Report::default(), Instant::now());
     let no_link = link::missing();
     if let Some(why) = &no_link {
         eprintln!("workloads over the simulated link are skipped: {why}");
@@ -59,49 +71,66 @@ pub(crate) fn all(plan: &Plan) -> Outcome<()> {
         })
         .filter(|(_, stacks)| !stacks.is_empty())
         .collect();
-    for round in 0..plan.rounds {
+    if let Err(error) = &counted {
+        eprintln!("allocations are not counted: {error}");
+    }
+    'rounds: for round in 0..plan.rounds {
         for (work, stacks) in &works {
+            if plan.limit.is_some_and(|limit| begin.elapsed() > limit) {
+                eprintln!("the time is up in round {}; --more adds rounds", round + 1);
+                break 'rounds;
+            }
+            // These workloads are slow, and depend little on the scheduler.
+            if plan.limit.is_some() && round > 0 && (work.link || work.kind == Kind::Idle) {
+                continue;
+            }
+            eprintln!("round {} of {}: {}", round + 1, plan.rounds, work.name);
             // Each round starts with another stack, so that no stack always follows the same one.
-            for place in 0..stacks.len() {
-                let stack = stacks[(place + round) % stacks.len()];
-                eprintln!(
-                    "round {} of {}: {} {}",
-                    round + 1,
-                    plan.rounds,
-                    work.name,
-                    stack.name
-                );
-                let mut sample = run(&here, stack, work, plan);
-                for _ in 0..RETRIES {
-                    if !sample.as_ref().is_ok_and(Sample::is_disturbed) {
-                        break;
-                    }
-                    sample = run(&here, stack, work, plan);
-                }
-                report.add(Row::new(work, stack, round, sample));
+            for stack in stacks.iter().cycle().skip(round).take(stacks.len()) {
+                report.add(Row::new(
+                    work,
+                    stack,
+                    round,
+                    undisturbed(&here, stack, work, plan),
+                ));
             }
-        }
-    }
-    match counted {
-        // Allocations are the same in every round, so existing counts are sufficient.
-        _ if plan.more => {}
-        Ok(counted) => {
-            for (work, stacks) in works.iter().filter(|(work, _)| work.is_counted()) {
+            // Allocations are the same in every round.
+            if let Ok(counted) = &counted
+                && round == 0
+                && !plan.more
+                && work.is_counted()
+            {
+                let short = Plan {
+                    time: plan.time / 4,
+                    ..plan.clone()
+                };
                 for stack in stacks {
-                    eprintln!("counting: {} {}", work.name, stack.name);
-                    let sample = run(&counted, stack, work, plan);
-                    report.add(Row::new(work, stack, 0, sample));
+                    report.add(Row::new(work, stack, 0, run(counted, stack, work, &short)));
                 }
             }
+            earlier.with(&report, plan.more).save(&file)?;
         }
-        Err(error) => eprintln!("allocations are not counted: {error}"),
     }
-    if let Some(file) = &plan.json {
-        report = report.keep(file, machine(plan.workers), plan.more)?;
-        eprintln!("saved in {}", file.display());
-    }
+    let report = earlier.with(&report, plan.more);
     print!("{}", table::tables(&report));
+    if plan.only.is_empty() {
+        growth::run()?;
+        let picture = file.with_extension("svg");
+        plot::plot(&report, &picture)?;
+        eprintln!("the picture is {}", picture.display());
+    }
     Ok(())
+}
+
+/// Repeats a run while other processes disturb it.
+fn undisturbed(program: &Path, stack: &Entry, work: &Work, plan: &Plan) -> Outcome<Sample> {
+    let mut sample = run(program, stack, work, plan)?;
+    for _ in 0..RETRIES {
+        if sample.is_disturbed() {
+            sample = run(program, stack, work, plan)?;
+        }
+    }
+    Ok(sample)
 }
 
 /// Runs one workload on one stack in a separate process.

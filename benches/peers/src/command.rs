@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use crate::{
     Counter, Outcome,
     all::{self, Plan},
-    link,
+    growth, link,
     one::{Entry, STACKS, one},
     plot, relay,
     report::Report,
@@ -15,11 +15,14 @@ use crate::{
 
 const USAGE: &str = "\
 peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
-          [--json FILE [--more]]
-    runs all stacks, which take turns in each round. PART is a prefix of `WORK STACK` or of `STACK`. FILE stores the results: a later run
-    replaces the results that it repeats, or adds its rounds with --more
+          [--json FILE] [--more]
+    runs all stacks, which take turns in each round, for at most 20 minutes unless --rounds is given. PART is a prefix of `WORK STACK` or
+    of `STACK`. FILE (default: peers.json beside the program) is updated after each workload, and the picture is drawn beside it. A later
+    run with the same --json replaces the results that it repeats, or adds its rounds with --more
 peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
+peers growth
+    measures how the costs of nested messages and of routers grow
 peers table FILE
     prints the tables of an earlier run
 peers plot FILE PICTURE
@@ -38,6 +41,11 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
         "all" => all::all(&plan(args)?),
         // Internal command, which `link` runs in a network namespace.
         "carry" => link::carry(&args.collect::<Vec<_>>()),
+        // Internal command, which `apart` runs.
+        "serve" => find(STACKS, args.next().ok_or(USAGE)?, |it| it.name)?
+            .serve
+            .ok_or(USAGE)?(),
+        "growth" => growth::run(),
         "relay" => relay::run(&plan(args)?),
         "table" => {
             let file = args.next().ok_or(USAGE)?;
@@ -92,13 +100,14 @@ fn plan<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<Plan> {
         time: TIME,
         workers: WORKERS,
         only: Vec::new(),
+        limit: Some(Duration::from_secs(19 * 60)),
         more: false,
         json: None,
     };
     while let Some(arg) = args.next() {
         match arg {
             "--quick" => (plan.rounds, plan.time) = (1, Duration::from_millis(50)),
-            "--rounds" => plan.rounds = number(args.next())?,
+            "--rounds" => (plan.rounds, plan.limit) = (number(args.next())?, None),
             "--workers" => plan.workers = number(args.next())?,
             "--time" => plan.time = milliseconds(args.next())?,
             "--only" => {

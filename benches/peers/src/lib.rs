@@ -1,13 +1,14 @@
 //! Benchmark of blixard-rpc, other RPC stacks, and raw network connections.
 //!
 //! `stacks` contains one file per stack, and `work` one file per kind of workload. `one` runs a single workload on a single stack. `all`
-//! runs
-//! `one` in separate processes, round by round. README.md describes how to run the benchmark and how to read its results.
+//! runs `one` in separate processes, round by round. README.md describes how to run the benchmark and how to read its results.
 
 mod all;
+mod apart;
 mod command;
 mod data;
 mod goals;
+mod growth;
 mod link;
 mod net;
 mod one;

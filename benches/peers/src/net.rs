@@ -69,7 +69,7 @@ pub(crate) fn address(net: Net, endpoint: &Endpoint) -> EndpointAddr {
 pub(crate) struct Quic {
     alpn: &'static [u8],
     client: Endpoint,
-    server: EndpointAddr,
+    pub server: EndpointAddr,
 }
 
 impl Quic {

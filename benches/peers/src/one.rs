@@ -7,12 +7,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{runtime::Builder, time::timeout};
 
 use crate::{
-    Counter, Outcome, link,
+    Counter, Outcome, apart, link,
     net::Net,
     sample::{Sample, peak_bytes},
     stack::Stack,
     stacks::{
-        IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory, Tarpc, Tls, Tonic,
+        IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory, Pair, Tarpc, Tls,
+        Tonic,
     },
     work::{self, Kind, Round, Work},
 };
@@ -28,22 +29,25 @@ pub(crate) struct Entry {
     streams: bool,
     /// Whether the stack uses a network.
     network: bool,
-    /// Single workload for which the stack is intended, if any.
-    only: Option<&'static str>,
-    prepare: fn(Net, Kind) -> BoxFuture<'static, Outcome<Round>>,
+    /// Workloads for which the stack is intended. Empty for all workloads.
+    only: &'static [&'static str],
+    /// Runs the server alone, if the stack is also measured in two processes.
+    pub serve: Option<fn() -> Outcome<()>>,
+    /// Takes the address of a server in another process.
+    prepare: fn(Net, Kind, Option<String>) -> BoxFuture<'static, Outcome<Round>>,
 }
 
 /// All stacks, in the order of the tables.
 pub(crate) const STACKS: &[Entry] = &[
-    entry::<OursIroh<0>>("ours-iroh", "blixard-rpc over iroh"),
+    separable::<OursIroh<0>>("ours-iroh", "blixard-rpc over iroh"),
     Entry {
-        only: Some("unary-64"),
+        only: &["unary-64"],
         ..entry::<OursIroh<99>>(
             "ours-iroh-100",
             "blixard-rpc over iroh, 100 services in the router",
         )
     },
-    entry::<OursGrpc<false>>("ours-grpc", "blixard-rpc over gRPC, plain TCP"),
+    separable::<OursGrpc<false>>("ours-grpc", "blixard-rpc over gRPC, plain TCP"),
     entry::<OursGrpc<true>>("ours-grpc-tls", "blixard-rpc over gRPC, TLS"),
     Entry {
         network: false,
@@ -51,7 +55,7 @@ pub(crate) const STACKS: &[Entry] = &[
     },
     Entry {
         streams: false,
-        ..entry::<IrohInline>(
+        ..separable::<IrohInline>(
             "iroh-inline",
             "raw iroh, coalesced, answered inline: the limit",
         )
@@ -66,8 +70,22 @@ pub(crate) const STACKS: &[Entry] = &[
         "irpc-tuned",
         "irpc over iroh, with the settings of QUIC that ours has",
     ),
-    entry::<Tonic<false>>("tonic", "tonic, plain TCP"),
+    separable::<Tonic<false>>("tonic", "tonic, plain TCP"),
     entry::<Tonic<true>>("tonic-tls", "tonic, TLS"),
+    Entry {
+        only: PAIRED,
+        ..entry::<Pair<Tonic<false>, OursGrpc<false>>>(
+            "tonic-to-ours",
+            "tonic's client, our server",
+        )
+    },
+    Entry {
+        only: PAIRED,
+        ..entry::<Pair<OursGrpc<false>, Tonic<false>>>(
+            "ours-to-tonic",
+            "our client, tonic's server",
+        )
+    },
     Entry {
         streams: false,
         ..entry::<Tarpc>("tarpc", "tarpc, plain TCP")
@@ -78,15 +96,40 @@ pub(crate) const STACKS: &[Entry] = &[
     },
 ];
 
+/// Workloads of the stacks whose client and server differ.
+pub(crate) const PAIRED: &[&str] = &[
+    "unary-1",
+    "unary-64",
+    "unary-256",
+    "upload",
+    "download",
+    "items",
+    "collect",
+];
+
+const fn separable<S: Stack>(name: &'static str, about: &'static str) -> Entry {
+    Entry {
+        serve: Some(apart::serve::<S>),
+        ..entry::<S>(name, about)
+    }
+}
+
 const fn entry<S: Stack>(name: &'static str, about: &'static str) -> Entry {
     Entry {
         name,
         about,
         streams: true,
         network: true,
-        only: None,
-        prepare: |net, kind| {
-            Box::pin(async move { work::prepare(S::start(net).await?, kind).await })
+        only: &[],
+        serve: None,
+        prepare: |net, kind, server| {
+            Box::pin(async move {
+                let mut stack = S::start(net).await?;
+                if let Some(server) = server {
+                    stack.redirect(&server)?;
+                }
+                work::prepare(stack, kind).await
+            })
         },
     }
 }
@@ -94,7 +137,11 @@ const fn entry<S: Stack>(name: &'static str, about: &'static str) -> Entry {
 impl Entry {
     /// Returns whether the stack can run this workload.
     pub(crate) fn does(&self, work: &Work) -> bool {
-        if self.only.is_some_and(|only| only != work.name) || work.kind.streams() && !self.streams {
+        let is_intended = self.only.is_empty() || self.only.contains(&work.name);
+        if !is_intended
+            || work.is_apart() && self.serve.is_none()
+            || work.kind.streams() && !self.streams
+        {
             return false;
         }
         // Without a network there is nothing to batch, to saturate or to connect.
@@ -120,6 +167,7 @@ pub(crate) fn one(
     counter: Option<Counter>,
 ) -> Outcome<Sample> {
     allow_many_sockets()?;
+    let workers = work.workers_apart.unwrap_or(workers);
     let runtime = match counter {
         Some(_) => Builder::new_current_thread().enable_all().build()?,
         None => Builder::new_multi_thread()
@@ -128,7 +176,11 @@ pub(crate) fn one(
             .build()?,
     };
     let net = if work.link { Net::LINK } else { Net::LOOPBACK };
-    let round = runtime.block_on((stack.prepare)(net, work.kind))?;
+    let server = work
+        .is_apart()
+        .then(|| apart::start(stack.name, workers))
+        .transpose()?;
+    let round = runtime.block_on((stack.prepare)(net, work.kind, server))?;
     let run = |time: Duration| {
         runtime.block_on(async {
             // A stack that hangs is reported as a failed sample.

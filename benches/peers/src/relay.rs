@@ -20,10 +20,10 @@ use crate::{
     all::Plan,
     data::{self, CHUNK_BYTES, SMALL_BYTES},
     net::{Net, Quic},
-    report::{median, spread},
     sample::status_bytes,
     stack::Stack as _,
     stacks::{Tonic, router},
+    table::print_line,
     work::{self, Kind},
 };
 
@@ -50,7 +50,7 @@ pub(crate) fn run(plan: &Plan) -> Outcome<()> {
                 &program.id().ok_or("a program has ended")?.to_string(),
                 "VmHWM:",
             )?;
-            print(
+            print_line(
                 &format!("peak memory of {name}, MiB"),
                 &[peak_bytes / f64::from(1 << 20)],
             );
@@ -155,7 +155,7 @@ async fn commands() -> Outcome<()> {
             }
             times.push(begin.elapsed().as_secs_f64() * 1000.0);
         }
-        print(name, &times);
+        print_line(name, &times);
     }
     Ok(())
 }
@@ -187,24 +187,16 @@ fn command(arguments: &[&str]) -> Outcome<Command> {
 }
 
 fn compare(name: &str, other: &str, rounds: &[(f64, f64)]) {
-    print(
+    print_line(
         name,
         &rounds.iter().map(|(ours, _)| *ours).collect::<Vec<_>>(),
     );
-    print(
+    print_line(
         &format!("  relative to {other}"),
         &rounds
             .iter()
             .map(|(ours, other)| ours / other)
             .collect::<Vec<_>>(),
-    );
-}
-
-fn print(name: &str, values: &[f64]) {
-    println!(
-        "{name:<36}{:>10.2} ±{:>3.0}%",
-        median(values.iter().copied()),
-        spread(values) * 100.0
     );
 }
 

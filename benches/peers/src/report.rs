@@ -57,32 +57,50 @@ impl Report {
         Ok(serde_json::from_slice(&fs::read(file)?)?)
     }
 
-    /// Merges the results in `file` into this report and saves it. With `more`, it also keeps earlier rounds of the same workloads and
-    /// stacks.
-    pub(crate) fn keep(mut self, file: &Path, machine: String, more: bool) -> Outcome<Self> {
-        self.machine = machine;
-        let mut all = match Self::read(file) {
-            Ok(earlier) if earlier.machine == self.machine => earlier.rows,
-            Ok(_) => {
-                return Err(format!(
-                    "{} was measured on another machine, or with another number of workers",
-                    file.display()
-                )
-                .into());
-            }
-            Err(_) if !file.exists() => Vec::new(),
-            Err(error) => return Err(error),
+    /// Returns the results in `file`, if it exists, to which a run on `machine` adds.
+    pub(crate) fn resume(file: Option<&Path>, machine: String) -> Outcome<Self> {
+        let Some(file) = file.filter(|it| it.exists()) else {
+            return Ok(Self {
+                machine,
+                rows: Vec::new(),
+            });
         };
-        if more {
-            let rounds = all.iter().map(|row| row.round + 1).max().unwrap_or(0);
-            self.rows.iter_mut().for_each(|row| row.round += rounds);
-        } else {
-            all.retain(|row| !self.rows.iter().any(|new| new.is_of(row)));
+        let earlier = Self::read(file)?;
+        if earlier.machine != machine {
+            return Err(format!(
+                "{} was measured on another machine, or with another number of workers",
+                file.display()
+            )
+            .into());
         }
-        all.append(&mut self.rows);
-        self.rows = all;
-        fs::write(file, format!("{}\n", serde_json::to_string_pretty(&self)?))?;
-        Ok(self)
+        Ok(earlier)
+    }
+
+    /// Returns these results with newer ones, which replace those of the same workloads and stacks unless `more` is set.
+    pub(crate) fn with(&self, newer: &Self, more: bool) -> Self {
+        let mut rows = self.rows.clone();
+        rows.retain(|row| more || !newer.rows.iter().any(|new| new.is_of(row)));
+        let first = rows
+            .iter()
+            .map(|row| row.round + 1)
+            .max()
+            .filter(|_| more)
+            .unwrap_or(0);
+        rows.extend(newer.rows.iter().map(|row| Row {
+            round: first + row.round,
+            ..row.clone()
+        }));
+        Self {
+            machine: self.machine.clone(),
+            rows,
+        }
+    }
+
+    /// Replaces the file in one step, so that an interrupted run leaves a complete file.
+    pub(crate) fn save(&self, file: &Path) -> Outcome<()> {
+        let partial = file.with_extension("partial");
+        fs::write(&partial, serde_json::to_vec_pretty(self)?)?;
+        Ok(fs::rename(partial, file)?)
     }
 
     /// Adds a result.

@@ -119,10 +119,10 @@ fn machine_cpu() -> Option<Duration> {
     Some(Duration::from_millis(busy * 10))
 }
 
+/// Returns the CPU time of both ends.
 fn process_cpu() -> Duration {
-    clock_gettime(ClockId::ProcessCPUTime)
-        .try_into()
-        .unwrap_or_default()
+    let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+    own.unwrap_or_default() + crate::apart::cpu().unwrap_or_default()
 }
 
 /// Returns the current memory usage of the process in bytes.

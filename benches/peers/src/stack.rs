@@ -18,7 +18,19 @@ pub(crate) trait Stack: Sized + Send + Sync + 'static {
 
     /// Opens a new connection.
     fn connect(&self) -> impl Future<Output = Outcome<Self::Client>> + Send;
+
+    /// Returns the address of the server, for [`redirect`](Self::redirect).
+    fn address(&self) -> Outcome<String> {
+        Err(OWN_SERVER.into())
+    }
+
+    /// Directs new connections to another server.
+    fn redirect(&mut self, _address: &str) -> Outcome<()> {
+        Err(OWN_SERVER.into())
+    }
 }
+
+const OWN_SERVER: &str = "the stack connects only to its own server";
 
 /// Calls on a connection. A stack returns an error for calls that it does not support.
 pub(crate) trait Client: Clone + Send + Sync + 'static {

@@ -117,3 +117,12 @@ fn rounded(value: f64) -> String {
 fn mib(bytes: f64) -> String {
     format!("{:.0} MiB", bytes / 1024.0 / 1024.0)
 }
+
+/// Prints the median and the spread of some rounds.
+pub(crate) fn print_line(name: &str, values: &[f64]) {
+    println!(
+        "{name:<36}{:>10.2} ±{:>3.0}%",
+        median(values.iter().copied()),
+        spread(values) * 100.0
+    );
+}

@@ -19,6 +19,15 @@ impl Stack for IrohInline {
         Ok(Self(Quic::serve(net, b"raw/inline", serve).await?))
     }
 
+    fn address(&self) -> Outcome<String> {
+        Ok(serde_json::to_string(&self.0.server)?)
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.0.server = serde_json::from_str(address)?;
+        Ok(())
+    }
+
     async fn connect(&self) -> Outcome<Self::Client> {
         iroh_lane::open(&self.0.connect().await?).await
     }

@@ -42,6 +42,15 @@ impl<const TLS: bool> Stack for OursGrpc<TLS> {
         })
     }
 
+    fn address(&self) -> Outcome<String> {
+        Ok(self.peer.to_string())
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.peer = address.parse()?;
+        Ok(())
+    }
+
     async fn connect(&self) -> Outcome<BenchClient> {
         let connection = self.connector.dial(&self.peer).await?;
         Ok(BenchClient::new(Channel::new(connection)))

@@ -42,6 +42,15 @@ impl<const OTHERS: usize> Stack for OursIroh<OTHERS> {
         })
     }
 
+    fn address(&self) -> Outcome<String> {
+        Ok(serde_json::to_string(&self.peer)?)
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.peer = serde_json::from_str(address)?;
+        Ok(())
+    }
+
     async fn connect(&self) -> Outcome<BenchClient> {
         let connection = self.connector.dial(self.peer.clone()).await?;
         Ok(BenchClient::new(Channel::new(connection)))

@@ -65,6 +65,15 @@ impl<const TLS: bool> Stack for Tonic<TLS> {
         Ok(Self(endpoint))
     }
 
+    fn address(&self) -> Outcome<String> {
+        Ok(self.0.uri().to_string())
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.0 = address.parse()?;
+        Ok(())
+    }
+
     async fn connect(&self) -> Outcome<Self::Client> {
         let client = BenchClient::new(self.0.connect().await?);
         Ok(TonicClient(client.max_decoding_message_size(MAX_BYTES)))

@@ -26,6 +26,8 @@ pub(crate) struct Work {
     pub times: u32,
     /// Whether the workload uses the simulated link.
     pub link: bool,
+    /// Workers of each process, if client and server are separate processes.
+    pub workers_apart: Option<usize>,
     /// Kind of the workload.
     pub kind: Kind,
 }
@@ -75,9 +77,13 @@ impl Kind {
 }
 
 impl Work {
+    pub(crate) const fn is_apart(&self) -> bool {
+        self.workers_apart.is_some()
+    }
+
     /// Returns whether the benchmark counts the allocations of this workload.
     pub(crate) fn is_counted(&self) -> bool {
-        !self.link && !matches!(self.kind, Kind::Idle | Kind::Mixed(_))
+        !self.link && !self.is_apart() && !matches!(self.kind, Kind::Idle | Kind::Mixed(_))
     }
 }
 
@@ -98,6 +104,9 @@ pub(crate) const WORKS: &[Work] = &[
     echo("connections-1", "64-byte echo, 1 connection, 8 in flight", SMALL_BYTES, 1, 8),
     echo("connections-10", "64-byte echo, 10 connections, 8 in flight on each", SMALL_BYTES, 10, 8),
     echo("connections-100", "64-byte echo, 100 connections, 8 in flight on each", SMALL_BYTES, 100, 8),
+    apart(1, echo("apart-1", "2 processes with 1 worker each: 64 in flight", SMALL_BYTES, 1, 64)),
+    apart(4, echo("apart-4", "2 processes with 4 workers each: 64 in flight", SMALL_BYTES, 1, 64)),
+    apart(4, echo("apart-4-connections", "the same with 10 connections, 8 in flight on each", SMALL_BYTES, 10, 8)),
     work("set-up", "connect and call once", "connections", Kind::SetUp),
     work("idle", "1000 idle connections", "connections", Kind::Idle),
     SMALL_ALONE,
@@ -153,7 +162,17 @@ const fn work(name: &'static str, about: &'static str, unit: &'static str, kind:
         unit,
         times: 1,
         link: false,
+        workers_apart: None,
         kind,
+    }
+}
+
+/// Returns the workload for two processes. It runs longer, because the CPU time of the server is less precise.
+const fn apart(workers: usize, work: Work) -> Work {
+    Work {
+        times: 2,
+        workers_apart: Some(workers),
+        ..work
     }
 }
 

@@ -1,0 +1,89 @@
+//! `peers growth`: costs that must grow linearly or less.
+
+use std::{hint::black_box, time::Instant};
+
+use blixard_rpc::{Message, Router, call::Codec, message};
+use bytes::{Bytes, BytesMut};
+
+use crate::{
+    Outcome,
+    data::{self, LARGE_BYTES},
+    stacks::others,
+    table::print_line,
+};
+
+pub(crate) fn run() -> Outcome<()> {
+    println!("\nEncoding a nested payload, time relative to prost:");
+    for bytes in [LARGE_BYTES, 64] {
+        for depth in [0, 1, 10, 50] {
+            print_line(
+                &format!("  {bytes} bytes under {depth} levels"),
+                &nested(bytes, depth)?,
+            );
+        }
+    }
+    println!("Building a router, us per service:");
+    let services: Vec<_> = others().take(8000).collect();
+    for count in [500, 2000, 8000_u16] {
+        let build = || {
+            let services = services.iter().take(count.into());
+            services.fold(Router::new(), |router, it| {
+                router.add_dispatch(it, Router::new())
+            })
+        };
+        let rounds = [(); ROUNDS].map(|()| seconds(1, build) * 1e6 / f64::from(count));
+        print_line(&format!("  {count} services"), &rounds);
+    }
+    Ok(())
+}
+
+#[message]
+struct Ours {
+    data: Bytes,
+    inner: Option<Box<Self>>,
+    level: u32,
+}
+
+#[derive(prost::Message)]
+struct Theirs {
+    #[prost(bytes = "bytes", tag = 1)]
+    data: Bytes,
+    #[prost(message, optional, boxed, tag = 2)]
+    inner: Option<Box<Self>>,
+    #[prost(uint32, tag = 3)]
+    level: u32,
+}
+
+fn nested(bytes: usize, depth: u32) -> Outcome<[f64; ROUNDS]> {
+    let innermost = Theirs {
+        data: data::payload(bytes),
+        ..Theirs::default()
+    };
+    let theirs = (1..=depth).fold(innermost, |inner, level| Theirs {
+        data: Bytes::new(),
+        inner: Some(inner.into()),
+        level,
+    });
+    let by_prost = || prost::Message::encode_to_vec(black_box(&theirs));
+    let ours = Ours::decode(Codec::Protobuf, by_prost().into())?;
+    let by_us = || {
+        let mut out = BytesMut::with_capacity(1024);
+        black_box(&ours)
+            .encode(Codec::Protobuf, &mut out)
+            .map(|()| out)
+    };
+    if by_us()? != by_prost() {
+        return Err("the encodings differ".into());
+    }
+    Ok([(); ROUNDS].map(|()| seconds(200, by_us) / seconds(200, by_prost)))
+}
+
+fn seconds<T>(times: usize, work: impl Fn() -> T) -> f64 {
+    let begin = Instant::now();
+    for _ in 0..times {
+        black_box(work());
+    }
+    begin.elapsed().as_secs_f64()
+}
+
+const ROUNDS: usize = 15;
