@@ -6,6 +6,9 @@
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc};
 
+use bytes::Bytes;
+use tokio::time::Instant;
+
 use crate::{
     call::{Codec, Peer, Request, Response, Standing},
     method::{MethodDescriptor, ServiceDescriptor},
@@ -41,6 +44,13 @@ pub trait Dispatch: Send + Sync + 'static {
         Box::pin(async move { this.dispatch(request).await })
     }
 
+    /// Returns a shortcut to the handler of a method if nothing on the way needs a [`Request`]. Middleware must not forward this method.
+    #[doc(hidden)]
+    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
+        let _ = method;
+        None
+    }
+
     /// Returns the codec in which a client should encode calls to `service`.
     ///
     /// Protobuf is always correct. A transport returns postcard only if it knows that the peer has the same schema. The answer can change
@@ -56,6 +66,21 @@ pub trait Dispatch: Send + Sync + 'static {
         let _ = path;
         None
     }
+}
+
+/// Runs calls of one method, one after the other, without routing, a [`Request`] or an allocation. As a future, it is the current call.
+///
+/// A future cannot move after its first poll, and only that poll shows whether the handler waits. The future therefore lives on the heap,
+/// in a place that the next call reuses. A call that waits takes the place along to its task.
+#[doc(hidden)]
+pub trait Direct: Future<Output = Result<Response>> + Send {
+    /// Begins the next call, after the previous call has succeeded. Returns its deadline, which may be that of the method.
+    fn begin(
+        self: Pin<&mut Self>,
+        codec: Codec,
+        message: Bytes,
+        deadline: Option<Instant>,
+    ) -> Option<Instant>;
 }
 
 impl<D: Dispatch> Dispatch for Arc<D> {
@@ -165,6 +190,10 @@ impl Dispatch for Channel {
         self.owned(request)
     }
 
+    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
+        self.0.direct_erased(method)
+    }
+
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.0.codec_erased(service)
     }
@@ -186,6 +215,7 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 trait Erased: Send + Sync {
     fn dispatch_erased(&self, request: Request) -> BoxFuture<'_, Result<Response>>;
     fn owned_erased(self: Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>>;
+    fn direct_erased(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>>;
     fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec;
     fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor>;
 }
@@ -197,6 +227,10 @@ impl<D: Dispatch> Erased for D {
 
     fn owned_erased(self: Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>> {
         self.dispatch_owned(request)
+    }
+
+    fn direct_erased(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
+        self.direct(method)
     }
 
     fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec {

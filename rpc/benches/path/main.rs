@@ -12,9 +12,9 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use blixard_rpc::{
     Channel, Memory, Result, Router, iroh_service,
+    link::{CallCount, Connection, Limits, LivenessConfig, Peaks, Services, serve},
     middleware::{Authorize, Caller, Deadline, Limit, Measure, Retry, Trace},
     observe::Metrics,
-    link::{CallCount, Connection, Limits, LivenessConfig, Peaks, Services, serve},
 };
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -34,7 +34,8 @@ impl Bench for Answers {
     }
 }
 
-const USAGE: &str = "path frames|grpc|lane|memory|authorize|deadline|limit|measure|retry|trace IN_FLIGHT CALLS";
+const USAGE: &str =
+    "path frames|grpc|lane|memory|authorize|deadline|limit|measure|retry|trace IN_FLIGHT CALLS";
 
 fn main() -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();

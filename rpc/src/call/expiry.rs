@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::{Batch, Body, BodyStream, Context, Method, Request};
+use super::{Batch, Body, BodyStream, Context, Method};
 use crate::{
     metadata::Metadata,
     status::{Result, Status},
@@ -49,6 +49,18 @@ pub(crate) enum Side {
     Connect,
 }
 
+impl Side {
+    /// Returns the side for a handler whose deadline is that of its method, or that of the caller.
+    #[inline]
+    pub(crate) const fn of_handler(has_own_deadline: bool) -> Self {
+        if has_own_deadline {
+            Self::Method
+        } else {
+            Self::Server
+        }
+    }
+}
+
 impl Expiry {
     /// Creates the condition for a call that starts now.
     ///
@@ -72,16 +84,9 @@ impl Expiry {
     ///
     /// # Errors
     /// Returns `DEADLINE_EXCEEDED` if the deadline has already passed.
-    #[inline]
-    pub(crate) fn of_handler(request: &Request) -> Result<Self> {
-        if request.deadline.is_none() {
-            return Ok(Self(None));
-        }
-        let side = if request.has_own_deadline {
-            Side::Method
-        } else {
-            Side::Server
-        };
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) fn of_handler(request: &super::Request) -> Result<Self> {
+        let side = Side::of_handler(request.has_own_deadline);
         Self::new(request.method.clone(), side, request.deadline, None)
     }
 

@@ -366,6 +366,7 @@ impl Outgoing<'_> {
     }
 
     /// Decodes `message`, the only message of the response. `body` has ended and contains the trailing metadata.
+    #[inline]
     fn decode<R: 'static>(&self, codec: Codec, message: Bytes, mut body: Body) -> Result<R> {
         if let Some(capture) = self.options.and_then(CallOptions::captured) {
             capture.set_trailers(body.take_trailers());
@@ -374,6 +375,7 @@ impl Outgoing<'_> {
         Coding::of_responses(self.method).decode(message, codec, self.limit_bytes, path)
     }
 
+    #[inline]
     fn request(&self, codec: Codec, body: Body) -> Request {
         let mut request = Request::new(self.method, codec, body);
         request.deadline = self.deadline;

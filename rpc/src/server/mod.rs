@@ -5,6 +5,7 @@ mod lookup;
 mod router;
 mod service;
 mod shape;
+mod slot;
 
 #[cfg(feature = "grpc-connect")]
 pub(crate) use router::DryRun;

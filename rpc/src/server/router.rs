@@ -1,6 +1,6 @@
 //! [`Router`]: combines several services into one [`Dispatch`].
 
-use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
+use std::{collections::BTreeMap, fmt, future::ready, pin::Pin, sync::Arc};
 
 use super::{
     lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     call::{Codec, Method, Peer, Request, Response, Standing},
-    dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
+    dispatch::{BoxFuture, Channel, Direct, Dispatch, Layer, lowest},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -189,6 +189,16 @@ impl Dispatch for Router {
             Ok(channel) => channel.owned(request),
             Err(status) => Box::pin(ready(Err(status))),
         }
+    }
+
+    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
+        if self.layered.is_some() {
+            return None;
+        }
+        self.services
+            .known(method.service())?
+            .dispatch
+            .direct(method)
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

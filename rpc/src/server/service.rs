@@ -1,15 +1,16 @@
 //! [`Server`]: turns an implementation of a service trait into a [`Dispatch`].
 
-use std::{fmt, marker::PhantomData, sync::Arc};
+use std::{fmt, marker::PhantomData, pin::Pin, ptr, sync::Arc};
 
 use super::{
     guard,
     lookup::{method_at, resolve, same_schema},
     shape::Call,
+    slot::Slot,
 };
 use crate::{
-    call::{Codec, Expiry, Request, Response},
-    dispatch::{BoxFuture, Dispatch},
+    call::{Codec, Request, Response},
+    dispatch::{BoxFuture, Direct, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -21,6 +22,13 @@ pub trait Service<T>: Send + Sync + 'static {
 
     /// Returns the descriptor of the service.
     fn descriptor() -> &'static ServiceDescriptor;
+
+    /// Returns whether the method with this index may call [`Call::context`].
+    #[doc(hidden)]
+    fn takes_context(index: usize) -> bool {
+        let _ = index;
+        true
+    }
 
     /// Calls the method of `target` that `call` addresses.
     ///
@@ -68,14 +76,22 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
 impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
     /// Returns the future of the call. The future does not borrow the server.
     fn handle(&self, mut request: Request) -> impl Future<Output = Result<Response>> + use<S, T> {
-        guard::guarded(
-            resolve(S::descriptor(), &request.method, request.codec).and_then(|method| {
-                request.resolve_to(method);
-                let expiry = Expiry::of_handler(&request)?;
-                let target = Arc::clone(&self.target);
-                Ok((method, expiry, S::serve(target, Call::new(request, method))))
-            }),
-        )
+        let call = resolve(S::descriptor(), &request.method, request.codec).map(|method| {
+            request.resolve_to(method);
+            Call::new(request, method, S::takes_context(method.index))
+        });
+        self.run(call)
+    }
+
+    #[inline]
+    fn run(&self, call: Result<Call>) -> impl Future<Output = Result<Response>> + use<S, T> {
+        guard::guarded(call.and_then(|call| {
+            Ok((
+                call.method,
+                call.expiry()?,
+                S::serve(Arc::clone(&self.target), call),
+            ))
+        }))
     }
 }
 
@@ -86,6 +102,16 @@ impl<S: Service<T>, T: Send + Sync + 'static> Dispatch for Server<S, T> {
 
     fn dispatch_owned(self: &Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>> {
         Box::pin(self.handle(request))
+    }
+
+    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
+        if !ptr::eq(method.service(), S::descriptor()) || S::takes_context(method.index) {
+            return None;
+        }
+        let server = self.clone();
+        Some(Box::pin(Slot::new(method, move |call| {
+            server.run(Ok(call))
+        })))
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

@@ -9,12 +9,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::guard::catch;
 use crate::{
     call::{
-        Batch, Body, BodyStream, CallError, Coding, Context, Encoded, Expiry, Request, Response,
-        Streaming, check_metadata,
+        Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
+        Method, Request, Response, Side, Streaming, check_metadata,
     },
     dispatch::BoxFuture,
     metadata::Metadata,
@@ -27,8 +28,14 @@ use crate::{
 /// An incoming call to a method of the service.
 #[derive(Debug)]
 pub struct Call {
-    request: Request,
-    method: &'static MethodDescriptor,
+    body: Body,
+    codec: Codec,
+    pub(super) deadline: Option<Instant>,
+    /// The origin of the deadline.
+    side: Side,
+    /// Values of middleware, which live as long as the call.
+    _extensions: Extensions,
+    pub(super) method: &'static MethodDescriptor,
     context: HandlerContext,
     /// Share of the memory budget of all decoded messages. The call holds it for as long as the handler may use the request.
     unfolded: Unfolded,
@@ -39,13 +46,51 @@ pub struct Call {
     reason = "an async fn stores its arguments twice, and they take up most of a call's memory"
 )]
 impl Call {
-    pub(super) fn new(request: Request, method: &'static MethodDescriptor) -> Self {
+    #[inline]
+    pub(super) fn new(
+        mut request: Request,
+        method: &'static MethodDescriptor,
+        takes_context: bool,
+    ) -> Self {
         Self {
-            request,
+            context: HandlerContext(takes_context.then(|| Context::of(&mut request))),
+            side: Side::of_handler(request.has_own_deadline),
+            body: request.body,
+            codec: request.codec,
+            deadline: request.deadline,
+            _extensions: request.extensions,
             method,
-            context: HandlerContext(None),
             unfolded: Unfolded::default(),
         }
+    }
+
+    /// Creates a call of a method without a context.
+    #[inline]
+    pub(super) fn direct(
+        method: &'static MethodDescriptor,
+        codec: Codec,
+        message: Bytes,
+        deadline: Option<Instant>,
+    ) -> Self {
+        Self {
+            context: HandlerContext(None),
+            side: Side::of_handler(deadline.is_none()),
+            body: Body::one(message),
+            codec,
+            deadline: deadline.or_else(|| {
+                method
+                    .deadline
+                    .and_then(|after| Instant::now().checked_add(after))
+            }),
+            _extensions: Extensions::new(),
+            method,
+            unfolded: Unfolded::default(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn expiry(&self) -> Result<Expiry> {
+        Expiry::new(Method::Known(self.method), self.side, self.deadline, None)
     }
 
     /// Returns the index of the method in the service's descriptor.
@@ -56,11 +101,10 @@ impl Call {
 
     /// Returns the context for the handler. The context is created only for methods that take one.
     pub fn context(&mut self) -> Context {
-        let request = &mut self.request;
         self.context
             .0
-            .get_or_insert_with(|| Context::of(request))
             .clone()
+            .expect("`Service::takes_context` names the methods with a context")
     }
 
     /// Serves a call with one request and one response.
@@ -79,7 +123,7 @@ impl Call {
         Fut: Future<Output = Result<R, E>> + Send,
     {
         async move {
-            let request = match self.request.body.take_one() {
+            let request = match self.body.take_one() {
                 Some(message) => self.decode(message)?,
                 None => self.read_one().await?,
             };
@@ -193,7 +237,7 @@ impl Call {
     /// Reads a request that must consist of exactly one message.
     async fn read_one<Q: Send + 'static>(&mut self) -> Result<Q> {
         let path = self.method.path;
-        let body = &mut self.request.body;
+        let body = &mut self.body;
         let is_stream = body.is_stream();
         let message = match body.next().await {
             Some(message) => message?,
@@ -212,7 +256,7 @@ impl Call {
         let (request, unfolded) = Unfolded::of(message.len(), || {
             Coding::of_requests(self.method).decode(
                 message,
-                self.request.codec,
+                self.codec,
                 self.method.message_limit_bytes(),
                 self.method.path,
             )
@@ -223,8 +267,8 @@ impl Call {
 
     fn read_stream<Q: Send + 'static, E: CallError>(&mut self) -> Streaming<Q, E> {
         Streaming::from_body(
-            mem::replace(&mut self.request.body, Body::empty()),
-            self.request.codec,
+            mem::replace(&mut self.body, Body::empty()),
+            self.codec,
             self.method.message_limit_bytes(),
             self.method.path,
             Coding::of_requests(self.method).decoder(),
@@ -236,7 +280,7 @@ impl Call {
         let encoded = response.map_err(Into::into).and_then(|response| {
             Coding::of_responses(self.method).encode_owned(
                 response,
-                self.request.codec,
+                self.codec,
                 self.method.message_limit_bytes(),
                 self.method.path,
             )
@@ -259,13 +303,13 @@ impl Call {
             stream: Encoded::new(
                 stream,
                 Coding::of_responses(self.method),
-                self.request.codec,
+                self.codec,
                 self.method.message_limit_bytes(),
                 self.method.path,
             ),
             method: self.method,
             // The deadline may have passed while the handler ran. The stream then begins with that error.
-            expiry: Expiry::of_handler(&self.request),
+            expiry: self.expiry(),
             context: mem::take(&mut self.context),
             trailers: Metadata::new(),
             _unfolded: mem::take(&mut self.unfolded),
@@ -357,6 +401,7 @@ impl HandlerContext {
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the metadata exceeds the limit of the transports.
+    #[inline]
     fn headers(&self, method: &MethodDescriptor) -> Result<Metadata> {
         self.take(method, Context::take_headers)
     }
@@ -365,10 +410,12 @@ impl HandlerContext {
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the metadata exceeds the limit of the transports.
+    #[inline]
     fn trailers(&self, method: &MethodDescriptor) -> Result<Metadata> {
         self.take(method, Context::take_trailers)
     }
 
+    #[inline]
     fn take(
         &self,
         method: &MethodDescriptor,
@@ -408,6 +455,7 @@ impl HandlerContext {
 }
 
 impl Drop for HandlerContext {
+    #[inline]
     fn drop(&mut self) {
         if let Some(context) = &self.0 {
             context.end();

@@ -22,6 +22,7 @@ pub(super) enum Value<'a> {
 ///
 /// # Errors
 /// The field is malformed. `what` names the message in the error.
+#[inline]
 pub(super) fn next<'a>(
     bytes: &mut &'a [u8],
     what: &'static str,
@@ -65,8 +66,13 @@ pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
             *bytes = rest;
             Some(u64::from(*byte))
         }
-        _ => decode_varint(bytes).ok(),
+        _ => take_long_varint(bytes),
     }
+}
+
+#[inline(never)]
+fn take_long_varint(bytes: &mut &[u8]) -> Option<u64> {
+    decode_varint(bytes).ok()
 }
 
 /// Appends a varint.
@@ -129,6 +135,9 @@ pub fn set_length(out: &mut BytesMut, at: usize) {
     reason = "the masks leave only bits that fit"
 )]
 fn append_varints<const N: usize>(out: &mut BytesMut, values: [u64; N]) {
+    if values.iter().all(|value| *value < 0x80) {
+        return out.extend_from_slice(&values.map(|value| value as u8));
+    }
     let mut bytes = [[0; MAX_VARINT_BYTES]; N];
     let bytes = bytes.as_flattened_mut();
     let mut end = 0;

@@ -26,6 +26,13 @@ pub(super) fn server(service: &Service) -> TokenStream {
         .iter()
         .any(|method| method.context.is_some());
     let mutable = with_context.then(|| quote!(mut));
+    let methods = service.methods.iter().enumerate();
+    let contexts = methods
+        .filter(|(_, it)| it.context.is_some())
+        .map(|(position, method)| {
+            let (cfgs, index) = (&method.cfgs, common::index(service, position));
+            quote!(#(#cfgs)* { if __index == #index { return true; } })
+        });
     // Calls go through a plain reference, because methods of `Arc`, such as `clone`, would take precedence over methods of the trait.
     let (parameter, target) = if service.methods.is_empty() {
         (quote!(_), None)
@@ -37,6 +44,10 @@ pub(super) fn server(service: &Service) -> TokenStream {
             const NAME: &'static str = #full_name;
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 &__SERVICE
+            }
+            fn takes_context(__index: ::core::primitive::usize) -> ::core::primitive::bool {
+                #(#contexts)*
+                false
             }
             async fn serve(
                 #parameter: __rpc::Arc<__T>,

@@ -99,6 +99,7 @@ impl Body {
     }
 
     /// Takes the message if the body consists of exactly one message that has not been read yet.
+    #[inline]
     pub(crate) fn take_one(&mut self) -> Option<Bytes> {
         match &mut self.kind {
             Kind::One(message) => {

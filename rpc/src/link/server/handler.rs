@@ -3,14 +3,18 @@
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
+    ptr,
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
+
+use tokio::time::Instant;
 
 use crate::{
     call::{Request, Response},
-    dispatch::{BoxFuture, Dispatch},
+    dispatch::{BoxFuture, Direct, Dispatch},
     link::limits::check_size,
+    method::MethodDescriptor,
     status::{Result, Status},
     wire,
 };
@@ -22,6 +26,15 @@ impl HandlerFuture {
     /// Passes the request to the `Dispatch`, which may panic before it returns a future.
     pub(super) fn new<D: Dispatch>(dispatch: &Arc<D>, request: Request) -> Self {
         Self(catch_unwind(AssertUnwindSafe(|| dispatch.dispatch_owned(request))).ok())
+    }
+
+    /// Polls the call for the first time. Many handlers never wait. A handler that waits becomes a task, which polls it again immediately and
+    /// registers its own waker. A wake-up before that poll can therefore be ignored.
+    pub(super) fn start(mut self) -> Started {
+        match Pin::new(&mut self).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => Started::Done(result),
+            Poll::Pending => Started::Waits(self),
+        }
     }
 
     /// Drops the future of the call. Its destructors may panic as well.
@@ -47,8 +60,7 @@ impl Future for HandlerFuture {
             }
             None => {
                 self.end();
-                let status = Status::unknown("the server panicked while it handled the call");
-                return Poll::Ready(Err(status));
+                return Poll::Ready(Err(panicked()));
             }
         };
         check_response(&response)?;
@@ -56,7 +68,58 @@ impl Future for HandlerFuture {
     }
 }
 
+/// A call after its first poll.
+pub(super) enum Started {
+    Done(Result<Response>),
+    Waits(HandlerFuture),
+}
+
+/// The shortcut to the handler of the method that a lane has called last.
+#[derive(Default)]
+pub(super) struct LastMethod(Option<(&'static MethodDescriptor, Pin<Box<dyn Direct>>)>);
+
+impl LastMethod {
+    /// Starts a call like [`HandlerFuture::start`], and returns it with its deadline. Returns `None` if the call needs a [`Request`].
+    #[inline]
+    pub(super) fn start(
+        &mut self,
+        dispatch: &impl Dispatch,
+        method: &'static MethodDescriptor,
+        begin: impl FnOnce(Pin<&mut dyn Direct>) -> Option<Instant>,
+    ) -> Option<(Started, Option<Instant>)> {
+        let mut direct = match self.0.take_if(|(last, _)| ptr::eq(*last, method)) {
+            Some((_, direct)) => direct,
+            None => dispatch.direct(method)?,
+        };
+        let deadline = begin(direct.as_mut());
+        let poll = || {
+            direct
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+        };
+        let started = match catch_unwind(AssertUnwindSafe(poll))
+            .unwrap_or_else(|_| Poll::Ready(Err(panicked())))
+        {
+            Poll::Ready(Ok(response)) => {
+                self.0 = Some((method, direct));
+                Started::Done(check_response(&response).map(|()| response))
+            }
+            Poll::Ready(Err(status)) => {
+                HandlerFuture(Some(direct)).end();
+                Started::Done(Err(status))
+            }
+            Poll::Pending => Started::Waits(HandlerFuture(Some(direct))),
+        };
+        Some((started, deadline))
+    }
+}
+
+fn panicked() -> Status {
+    Status::unknown("the server panicked while it handled the call")
+}
+
 /// Checks the limits of a response before any part of it is sent.
+#[inline]
 fn check_response(response: &Response) -> Result<()> {
     if !wire::metadata_fits(&response.metadata) {
         return Err(Status::internal(

@@ -1,9 +1,9 @@
 //! Serves a lane. Each handler is polled once immediately, and becomes a task only if it has to wait.
 
 use std::{
-    pin::{Pin, pin},
+    pin::pin,
     sync::Arc,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    handler::{HandlerFuture, too_many_trailers},
-    state::{ActiveCall, State},
+    handler::{HandlerFuture, LastMethod, Started, too_many_trailers},
+    state::{ActiveCall, State, deadline},
     stream::{sleep_past, write_response},
 };
 use crate::{
@@ -57,6 +57,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
         responses: BytesMut::new(),
+        last: LastMethod::default(),
         priority,
     };
     let mut pump = Pump::new(send, reader, outbox, requests);
@@ -131,6 +132,7 @@ struct Requests<L: Link, D> {
     outbox: Arc<Outbox>,
     /// Responses of handlers that did not wait. They are queued together.
     responses: BytesMut,
+    last: LastMethod,
     priority: Priority,
 }
 
@@ -189,26 +191,39 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             }
         };
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
-        let body = Body::one(Bytes::copy_from_slice(message));
-        let request = self.state.request(head, codec, body)?;
-        let deadline = request.deadline;
-        let mut call = HandlerFuture::new(&self.state.dispatch, request);
-        // Many handlers never wait. A handler that waits becomes a task, which polls it again immediately and registers its own waker. A
-        // wake-up before that poll can therefore be ignored.
-        let polled = Pin::new(&mut call).poll(&mut Context::from_waker(Waker::noop()));
-        if let Poll::Ready(result) = polled {
-            if !header.oneway
-                && let Some(large) = put_result(&mut self.responses, id, codec, result)
-            {
-                let active = self.state.begin(id, place)?;
-                let (state, outbox) = (Arc::clone(&self.state), Arc::clone(&self.outbox));
-                self.spawn(
-                    (id, active.serial()),
-                    send_large(state, outbox, active, large, codec, self.priority, deadline),
-                );
+        let message = || Bytes::copy_from_slice(message);
+        let direct = self.state.method(&head)?.descriptor().and_then(|method| {
+            self.last.start(&*self.state.dispatch, method, |direct| {
+                direct.begin(codec, message(), deadline(&head))
+            })
+        });
+        let (started, deadline) = match direct {
+            Some(direct) => direct,
+            None => {
+                let request = self.state.request(head, codec, Body::one(message()))?;
+                let deadline = request.deadline;
+                (
+                    HandlerFuture::new(&self.state.dispatch, request).start(),
+                    deadline,
+                )
             }
-            return Ok(());
-        }
+        };
+        let call = match started {
+            Started::Waits(call) => call,
+            Started::Done(result) => {
+                if !header.oneway
+                    && let Some(large) = put_result(&mut self.responses, id, codec, result)
+                {
+                    let active = self.state.begin(id, place)?;
+                    let (state, outbox) = (Arc::clone(&self.state), Arc::clone(&self.outbox));
+                    self.spawn(
+                        (id, active.serial()),
+                        send_large(state, outbox, active, large, codec, self.priority, deadline),
+                    );
+                }
+                return Ok(());
+            }
+        };
         let active = self.state.begin(id, place)?;
         let (state, outbox, priority) = (
             Arc::clone(&self.state),

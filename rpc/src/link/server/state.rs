@@ -73,25 +73,14 @@ impl<L: Link, D: Dispatch> State<L, D> {
         codec: Codec,
         body: Body,
     ) -> Result<Request, WireError> {
-        let method = match head.method {
-            MethodRef::Number(number) => {
-                let method = self.services.method(number);
-                Method::Known(method.ok_or(WireError::Malformed("method number"))?)
-            }
-            MethodRef::Path(path) => match self.dispatch.resolve(path) {
-                Some(method) => Method::Known(method),
-                None => Method::Path(path.into()),
-            },
-        };
+        let method = self.method(&head)?;
+        let deadline = deadline(&head);
         let known = method.descriptor();
         let mut request = Request {
             method,
             codec,
             metadata: head.metadata,
-            // A timeout that exceeds the range of the clock is treated as no deadline.
-            deadline: head
-                .timeout
-                .and_then(|timeout| Instant::now().checked_add(timeout)),
+            deadline,
             priority: head.priority,
             peer: self.link.peer(),
             body,
@@ -104,6 +93,25 @@ impl<L: Link, D: Dispatch> State<L, D> {
             request.resolve_to(known);
         }
         Ok(request)
+    }
+
+    /// Returns the method of a Request frame.
+    ///
+    /// # Errors
+    /// No service in the hello has a method with this number.
+    #[inline]
+    pub(super) fn method(&self, head: &RequestHead<'_>) -> Result<Method, WireError> {
+        match head.method {
+            MethodRef::Number(number) => self
+                .services
+                .method(number)
+                .map(Method::Known)
+                .ok_or(WireError::Malformed("method number")),
+            MethodRef::Path(path) => Ok(self
+                .dispatch
+                .resolve(path)
+                .map_or_else(|| Method::Path(path.into()), Method::Known)),
+        }
     }
 
     /// Returns the first hello to the client. It is created on demand, so that a connection does not store the names of all services.
@@ -241,6 +249,13 @@ impl<L: Link, D: Dispatch> State<L, D> {
     fn lock_lanes(&self) -> MutexGuard<'_, Vec<Weak<Outbox>>> {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the deadline that the caller has sent. A timeout that exceeds the range of the clock is treated as no deadline.
+#[inline]
+pub(super) fn deadline(head: &RequestHead<'_>) -> Option<Instant> {
+    head.timeout
+        .and_then(|timeout| Instant::now().checked_add(timeout))
 }
 
 /// Guard of a call in flight.
