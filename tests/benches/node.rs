@@ -2,7 +2,7 @@
 //! until a killed node is ready.
 //!
 //! Run `cargo bench -p blixard-tests --bench node` (`just bench-node`). `-- --mib 100` sets the size of the replicated data, which is 1 GiB by
-//! default, and `-- --only backup` runs one part.
+//! default, and `-- --only backup` runs one part. `-- --archives FOLDER` writes backups to another disk than that of the nodes.
 
 #![allow(clippy::unwrap_used, reason = "benchmarks say where they fail")]
 
@@ -44,7 +44,9 @@ async fn main() {
         cluster.fill(mib).await;
     }
     if wanted("backup") {
-        cluster.back_up(mib).await;
+        let archives =
+            value("--archives").map_or_else(|| cluster.folder.path().to_owned(), Into::into);
+        cluster.back_up(mib, &archives).await;
     }
     if wanted("replace") {
         cluster.replace(mib).await;
@@ -117,8 +119,8 @@ impl Cluster {
         println!("written: {mib} MiB in {:.1?}", began.elapsed());
     }
 
-    async fn back_up(&self, mib: usize) {
-        let archive = self.folder.path().join("quiet.tar");
+    async fn back_up(&self, mib: usize, archives: &Path) {
+        let archive = archives.join("quiet.tar");
         let began = Instant::now();
         let done = backup::create(self.folder.path(), &archive, &Nodes::All, NonZeroU32::MAX).await;
         done.unwrap();
@@ -129,7 +131,7 @@ impl Cluster {
         let load = Load::start(&self.client(), WRITERS, VALUE_BYTES);
         for _ in 0..BACKUPS {
             let alone = measured(&load, async || sleep(ALONE).await).await;
-            let archive = self.folder.path().join("backup.tar");
+            let archive = archives.join("backup.tar");
             let began = Instant::now();
             let with = measured(&load, async || {
                 backup::create(

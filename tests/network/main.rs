@@ -4,6 +4,7 @@
 
 mod cancellations;
 mod crowd;
+mod direct_calls;
 mod drain;
 mod limits;
 mod namespaces;

@@ -306,7 +306,9 @@ impl Budget {
     /// Adds `bytes` to the queued bytes.
     pub(super) fn add(&self, bytes: usize) {
         let queued = self.0.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        self.0.peak_bytes.fetch_max(queued, Ordering::Relaxed);
+        if queued > self.peak_bytes() {
+            self.0.peak_bytes.fetch_max(queued, Ordering::Relaxed);
+        }
     }
 
     /// Subtracts `bytes` from the queued bytes.

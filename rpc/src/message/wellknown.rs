@@ -96,6 +96,7 @@ fn opaque<T: 'static>(message: &T) -> Option<&[u8]> {
 const VALUE_TAG: u8 = 0x0a;
 
 /// Writes the same output as `prost::Message::encode`.
+#[inline]
 fn put_value(bytes: &[u8], out: &mut BytesMut) {
     if bytes.is_empty() {
         return;
@@ -107,6 +108,7 @@ fn put_value(bytes: &[u8], out: &mut BytesMut) {
 }
 
 /// Returns the payload if the message has the form that [`put_value`] writes. All other forms are decoded by prost.
+#[inline]
 fn take_value(message: &mut Bytes) -> Option<Bytes> {
     let mut rest = message.strip_prefix(&[VALUE_TAG])?;
     let length = prost::encoding::decode_varint(&mut rest).ok()?;

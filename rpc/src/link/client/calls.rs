@@ -55,6 +55,8 @@ struct Table<R> {
     slots: Vec<Slot<R>>,
     /// Indexes of the free slots.
     free: Vec<u32>,
+    /// Number of callers that an answer has woken and that have not run since. An estimate, which only decides when a lane writes.
+    woken: usize,
     /// Number of calls begun so far.
     sequence: u64,
     /// Status of further calls, once the connection is closed.
@@ -84,6 +86,7 @@ impl<R> Calls<R> {
             table: Mutex::new(Table {
                 slots: Vec::new(),
                 free: Vec::new(),
+                woken: 0,
                 sequence: 0,
                 closed: None,
             }),
@@ -157,6 +160,7 @@ impl<R> Calls<R> {
         }
         let state = std::mem::replace(state, State::Free);
         table.free.push(index);
+        table.woken = table.woken.saturating_sub(1);
         match state {
             State::Done(answer) => Poll::Ready(answer),
             State::Free | State::Waiting(_) => Poll::Ready(Answer::Failed(ended())),
@@ -168,6 +172,9 @@ impl<R> Calls<R> {
         let mut table = self.lock();
         let state = std::mem::replace(&mut table.slots[index as usize].state, State::Free);
         table.free.push(index);
+        if matches!(state, State::Done(_)) {
+            table.woken = table.woken.saturating_sub(1);
+        }
         matches!(state, State::Waiting(_))
     }
 
@@ -195,8 +202,19 @@ impl<R> Calls<R> {
                 && own != Some(id)
             {
                 wake.push(waker);
+                table.woken += 1;
             }
         }
+    }
+
+    /// Returns whether answers have woken callers that have not run yet. Forgets these callers unless `keep` is set, because a caller may
+    /// never poll its call again.
+    pub(crate) fn has_woken(&self, keep: bool) -> bool {
+        let mut table = self.lock();
+        if !keep {
+            table.woken = 0;
+        }
+        table.woken > 0
     }
 
     /// Returns whether a call on this lane waits for its answer.

@@ -27,6 +27,10 @@ use crate::{
 /// The code with which a server closes the connection says whether it has begun the calls that it did not answer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Maximum number of times that a lane yields to woken callers before it writes. One turn does not suffice on a busy runtime, where the
+/// callers may be in the global queue or on another worker.
+const MAX_DEFERRED_TURNS: usize = 16;
+
 /// Lane as the calls see it.
 pub(super) struct Lane<L: Link> {
     pub(super) outbox: Arc<Outbox>,
@@ -83,6 +87,7 @@ pub(super) async fn run<L: Link>(
                 arrived: Vec::new(),
                 wake: Vec::new(),
                 caller: None,
+                priority,
             };
             let pump = Pump::new(send, reader, Arc::clone(&lane.outbox), responses);
             let (end, pump) = lane.pump.run(pump).await;
@@ -154,6 +159,7 @@ pub(super) struct Responses<L: Link> {
     wake: Vec<Waker>,
     /// Call whose caller runs the pump at this moment. Its response does not wake the caller.
     caller: Option<RequestId>,
+    priority: Priority,
 }
 
 impl<L: Link> Frames for Responses<L> {
@@ -181,6 +187,12 @@ impl<L: Link> Frames for Responses<L> {
                 .complete(self.arrived.drain(..), self.caller, &mut self.wake);
             self.wake.drain(..).for_each(Waker::wake);
         }
+    }
+
+    fn expects_frames(&self, turns: usize) -> bool {
+        // Most callers make their next call as soon as they run.
+        self.priority != Priority::Critical
+            && self.state.calls.has_woken(turns < MAX_DEFERRED_TURNS)
     }
 
     fn is_done(&self) -> bool {

@@ -238,7 +238,7 @@ impl fmt::Debug for Outbox {
 /// Makes the runtime wake a task after all tasks that are ready now.
 ///
 /// Tokio defers the wakers of `yield_now` until no other task is ready. Calling the waker directly could run the task next.
-fn wake_last(task: &Waker) {
+pub(super) fn wake_last(task: &Waker) {
     let _ = pin!(yield_now()).poll(&mut Context::from_waker(task));
 }
 

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::outbox::{CloseOnDrop, Outbox};
+use super::outbox::{CloseOnDrop, Outbox, wake_last};
 use crate::{
     link::{
         budget::BlockedLane,
@@ -26,6 +26,9 @@ use crate::{
 /// responses while this side produces the other half, and neither half needs more packets than necessary.
 const FRAMES_PER_TURN: RangeInclusive<usize> = 32..=128;
 
+/// Size of a queue that is written even if more frames are expected: two packets.
+const FULL_WRITE_BYTES: usize = 2400;
+
 /// Handles the frames that arrive on a lane.
 pub(crate) trait Frames: Send {
     /// Returns whether another frame can be handled now.
@@ -40,6 +43,12 @@ pub(crate) trait Frames: Send {
 
     /// Called after a series of calls to [`on_frame`](Self::on_frame), before the pump writes or waits.
     fn on_pause(&mut self) {}
+
+    /// Returns whether tasks that are ready now will probably queue more frames. The pump has let other tasks run `turns` times since its
+    /// last write.
+    fn expects_frames(&self, _turns: usize) -> bool {
+        false
+    }
 
     /// Returns whether the lane can be ended once its queue is empty.
     fn is_done(&self) -> bool {
@@ -58,7 +67,7 @@ pub(crate) enum LaneEnd {
 
 /// Reads the frames of a lane and writes the frames in its [`Outbox`].
 ///
-/// The pump never delays a write. Frames that are queued while other tasks run are written together.
+/// The pump uses no timer. Frames that are queued while other tasks run are written together.
 pub(crate) struct Pump<S, R, F> {
     pub(crate) send: S,
     reader: FrameReader<R>,
@@ -70,6 +79,8 @@ pub(crate) struct Pump<S, R, F> {
     turn: usize,
     /// Number of frames read since the stream was last found empty.
     together: usize,
+    /// Number of times that the queued frames have waited for more frames.
+    deferred: usize,
     /// Set while the stream has no room for `writing`.
     blocked: Option<BlockedLane>,
 }
@@ -84,6 +95,7 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
             writing: Bytes::new(),
             turn: *FRAMES_PER_TURN.start(),
             together: 0,
+            deferred: 0,
             blocked: None,
         }
     }
@@ -164,6 +176,14 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Result<Write, Broken> {
         loop {
             if self.writing.is_empty() {
+                if (1..FULL_WRITE_BYTES).contains(&self.outbox.queued_bytes())
+                    && self.frames.expects_frames(self.deferred)
+                {
+                    self.deferred += 1;
+                    wake_last(cx.waker());
+                    return Ok(Write::Blocked);
+                }
+                self.deferred = 0;
                 match self.outbox.take(cx) {
                     Some(bytes) => self.writing = bytes,
                     None => return Ok(Write::Empty),
@@ -204,6 +224,6 @@ pub(crate) enum Read {
 enum Write {
     /// All queued frames were written. The task that polled is woken by the next frame.
     Empty,
-    /// The stream has no room. The task that polled is woken when there is room.
+    /// The stream has no room, or more frames are expected. The task that polled is woken to try again.
     Blocked,
 }

@@ -8,7 +8,7 @@
 //! ```
 //! The flag is 1 if the message is compressed with the encoding in the headers, and otherwise 0.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use crate::call::Batch;
 
@@ -23,10 +23,11 @@ const RESERVE_BYTES: usize = 64 * 1024;
 const RESERVE_TIMES: usize = 4;
 
 /// Writes the flag and the length of a message.
+#[inline]
 pub(crate) fn put_prefix(out: &mut BytesMut, compressed: bool, len_bytes: usize) {
     let len = u32::try_from(len_bytes).expect("a message is at most 10 MiB and its framing fits");
-    out.put_u8(u8::from(compressed));
-    out.put_u32(len);
+    let [a, b, c, d] = len.to_be_bytes();
+    out.extend_from_slice(&[u8::from(compressed), a, b, c, d]);
 }
 
 /// Flag and length of a message. The length is not validated yet.
