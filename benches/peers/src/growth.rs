@@ -13,12 +13,12 @@ use crate::{
 };
 
 pub(crate) fn run() -> Outcome<()> {
-    println!("\nEncoding a nested payload, time relative to prost:");
-    for bytes in [LARGE_BYTES, 64] {
+    println!("\nEncoding a nested payload, time relative to prost (target: at most 1.1):");
+    for (parts, bytes) in [(1, LARGE_BYTES), (2048, 512), (1, 64)] {
         for depth in [0, 1, 10, 50] {
             print_line(
-                &format!("  {bytes} bytes under {depth} levels"),
-                &nested(bytes, depth)?,
+                &format!("  {parts} x {bytes} B under {depth} levels"),
+                &nested(parts, bytes, depth)?,
             );
         }
     }
@@ -39,28 +39,28 @@ pub(crate) fn run() -> Outcome<()> {
 
 #[message]
 struct Ours {
-    data: Bytes,
+    data: Vec<Bytes>,
     inner: Option<Box<Self>>,
     level: u32,
 }
 
 #[derive(prost::Message)]
 struct Theirs {
-    #[prost(bytes = "bytes", tag = 1)]
-    data: Bytes,
+    #[prost(bytes = "bytes", repeated, tag = 1)]
+    data: Vec<Bytes>,
     #[prost(message, optional, boxed, tag = 2)]
     inner: Option<Box<Self>>,
     #[prost(uint32, tag = 3)]
     level: u32,
 }
 
-fn nested(bytes: usize, depth: u32) -> Outcome<[f64; ROUNDS]> {
+fn nested(parts: usize, bytes: usize, depth: u32) -> Outcome<[f64; ROUNDS]> {
     let innermost = Theirs {
-        data: data::payload(bytes),
+        data: vec![data::payload(bytes); parts],
         ..Theirs::default()
     };
     let theirs = (1..=depth).fold(innermost, |inner, level| Theirs {
-        data: Bytes::new(),
+        data: Vec::new(),
         inner: Some(inner.into()),
         level,
     });
@@ -75,7 +75,7 @@ fn nested(bytes: usize, depth: u32) -> Outcome<[f64; ROUNDS]> {
     if by_us()? != by_prost() {
         return Err("the encodings differ".into());
     }
-    Ok([(); ROUNDS].map(|()| seconds(200, by_us) / seconds(200, by_prost)))
+    Ok([(); ROUNDS].map(|()| seconds(100, by_us) / seconds(100, by_prost)))
 }
 
 fn seconds<T>(times: usize, work: impl Fn() -> T) -> f64 {

@@ -33,6 +33,8 @@ pub type Counter = fn(&mut dyn FnMut()) -> u64;
 
 /// Runs the program. With a counter, it counts allocations instead of measuring the time.
 pub fn main(counter: Option<Counter>) -> ExitCode {
+    // Without any subscriber, `tracing` offers each span of h2 to the crate `log`. Real programs have a subscriber.
+    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
     match command::run(counter) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -26,6 +26,7 @@
 mod accounts;
 mod budget;
 mod client;
+mod drain;
 mod io;
 mod lane;
 mod limits;
@@ -43,12 +44,15 @@ pub use budget::Peaks;
 #[cfg(feature = "grpc")]
 pub(crate) use client::Places;
 pub use client::{Connection, LivenessConfig};
+pub use drain::Drain;
+#[cfg(feature = "grpc")]
+pub(crate) use drain::drain_begins;
 pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode, UNKNOWN_PEER_CODE};
 pub use limits::{
     DEFAULT_MAX_CALLS, MAX_CALL_QUEUE_BYTES, MAX_INBOUND_BYTES, MAX_LANE_QUEUE_BYTES, MAX_LANES,
     MAX_LANES_PER_CONNECTION, MAX_OUTBOUND_BYTES, MAX_UNREAD_STREAMS,
 };
-pub use server::{CallCount, Drain, Limits, serve};
+pub use server::{CallCount, Limits, serve};
 pub use services::Services;
 
 #[cfg(feature = "fuzzing")]

@@ -52,7 +52,7 @@ pub(super) fn varint(value: u64, out: &mut BytesMut) {
 /// computing the length first, in particular for nested messages. Large strings and bytes are not moved: the room for all lengths around
 /// them grows before they are written. Positions in `out` therefore do not stay valid while `body` encodes a message.
 #[inline]
-pub fn delimited(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
+pub(super) fn nested(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
     let length = OpenLength::new(out);
     body(out);
     length.close(out);
@@ -81,7 +81,7 @@ mod tests {
         }
         slice(&bytes(sizes[0]), out);
         if is_one_pass {
-            delimited(out, |out| nest(depth - 1, sizes, true, out));
+            nested(out, |out| nest(depth - 1, sizes, true, out));
         } else {
             let mut inner = BytesMut::new();
             nest(depth - 1, sizes, false, &mut inner);
@@ -94,7 +94,12 @@ mod tests {
     fn nested_lengths_are_as_short_as_possible() {
         for depth in [1, 2, 7, 50, 300] {
             for inner in [0, 126, 1024, 40_000].into_iter().chain(16_370..16_386) {
-                for sizes in [[0, inner, 0], [3, inner, 1024], [1100, inner, 1]] {
+                for sizes in [
+                    [0, inner, 0],
+                    [700, inner, 700],
+                    [3, inner, 1024],
+                    [1100, inner, 1],
+                ] {
                     let [ours, theirs] = [true, false].map(|is_one_pass| {
                         let mut out = BytesMut::new();
                         nest(depth, sizes, is_one_pass, &mut out);
@@ -109,9 +114,9 @@ mod tests {
     #[test]
     fn other_buffers_and_panics_leave_open_lengths_alone() {
         let mut out = BytesMut::new();
-        delimited(&mut out, |out| {
+        nested(&mut out, |out| {
             nest(2, [5000; 3], true, &mut BytesMut::new());
-            let panics = || delimited(&mut BytesMut::new(), |_| panic!("in a conversion"));
+            let panics = || nested(&mut BytesMut::new(), |_| panic!("in a conversion"));
             assert!(std::panic::catch_unwind(panics).is_err());
             slice(&[7; 2000], out);
         });
@@ -123,9 +128,12 @@ mod tests {
         for len in [0, 1, 127, 128, 129, 16383, 16384, 2_097_151, 2_097_152] {
             let body: Vec<u8> = (0..len).map(|byte| byte as u8).collect();
             let mut ours = BytesMut::from(&b"before"[..]);
-            delimited(&mut ours, |out| out.extend_from_slice(&body));
+            nested(&mut ours, |out| out.extend_from_slice(&body));
             let mut theirs = BytesMut::from(&b"before"[..]);
             slice(&body, &mut theirs);
+            assert!(ours == theirs, "{len}");
+            ours.truncate(b"before".len());
+            crate::proto::delimited(&mut ours, |out| out.extend_from_slice(&body));
             assert!(ours == theirs, "{len}");
         }
     }

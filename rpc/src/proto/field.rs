@@ -7,13 +7,14 @@ use std::{
 };
 
 use bytes::BytesMut;
-use prost::encoding::WireType;
+use prost::encoding::{WireType, key_len};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
     DecodeError, FieldType, Input, Schema, ValueType,
     collection::{Map, Part, deserialize_list, deserialize_map},
-    encode::{delimited, key},
+    encode::{key, nested},
+    length::announce,
     record::{record_functions, via},
 };
 
@@ -35,6 +36,17 @@ pub trait Value: Sized + Send + 'static {
     /// Returns whether a field without `Option` omits this value.
     #[doc(hidden)]
     fn is_default(&self) -> bool;
+
+    /// Returns a lower bound of the bytes that [`put`](Self::put) writes, if that is cheap.
+    #[doc(hidden)]
+    #[inline]
+    fn min_put_bytes(_value: &Self) -> usize {
+        match Self::WIRE {
+            WireType::ThirtyTwoBit => 4,
+            WireType::SixtyFourBit => 8,
+            _ => 1,
+        }
+    }
 
     /// Writes the value without a key.
     #[doc(hidden)]
@@ -212,15 +224,18 @@ impl<T: Value> Field for Option<T> {
 
 impl<T: Value> Field for Vec<T> {
     fn put(&self, tag: u32, out: &mut BytesMut) {
+        let min_bytes: usize = self.iter().map(T::min_put_bytes).sum();
         if T::WIRE == WireType::LengthDelimited {
+            announce(min_bytes + self.len() * key_len(tag), out);
             for value in self {
                 value.put_always(tag, out);
             }
         } else if !self.is_empty() {
             key(tag, WireType::LengthDelimited, out);
-            // Each value takes at least one byte.
-            out.reserve(self.len());
-            delimited(out, |out| self.iter().for_each(|value| value.put(out)));
+            nested(out, |out| {
+                announce(min_bytes, out);
+                self.iter().for_each(|value| value.put(out));
+            });
         }
     }
 
@@ -275,7 +290,7 @@ macro_rules! map {
             fn put(&self, tag: u32, out: &mut BytesMut) {
                 for (entry_key, value) in self {
                     key(tag, WireType::LengthDelimited, out);
-                    delimited(out, |out| put_entry(entry_key, value, out));
+                    nested(out, |out| put_entry(entry_key, value, out));
                 }
             }
 
@@ -355,7 +370,7 @@ fn take_entry<K: Key, V: Value>(input: &mut Input<'_>) -> Result<(K, V), DecodeE
 #[inline]
 pub fn put_nested(tag: u32, out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
     key(tag, WireType::LengthDelimited, out);
-    delimited(out, body);
+    nested(out, body);
 }
 
 /// Declares a value in a schema, and returns its full name.

@@ -7,7 +7,8 @@ use serde::{
 };
 
 use super::{
-    DecodeError, Input, TypeInfo, delimited,
+    DecodeError, Input, TypeInfo,
+    encode::nested,
     record::{self, Record},
     serial::{Serial, Written},
 };
@@ -81,7 +82,7 @@ impl<M: Struct> Serial for M {
 #[doc(hidden)]
 #[inline]
 pub fn put_message<M: Fields>(message: &M, out: &mut BytesMut) {
-    delimited(out, |out| message.put_fields(out));
+    nested(out, |out| message.put_fields(out));
 }
 
 /// Reads a nested message, and merges it into `old`.

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::{
     DecodeError, Input, Key, Schema, Value, ValueType,
-    encode::{delimited, refuse},
+    encode::{nested, refuse},
 };
 
 /// Type whose text is sent.
@@ -46,7 +46,7 @@ macro_rules! text {
 
             fn put(&self, out: &mut BytesMut) {
                 // Writing to a buffer cannot fail.
-                delimited(out, |out| {
+                nested(out, |out| {
                     let _ = write!(out, "{self}");
                 });
             }

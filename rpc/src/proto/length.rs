@@ -12,6 +12,13 @@ thread_local! {
     static OPEN: [Cell<Room>; MAX_OPEN] = const { [const { Cell::new(Room { buffer: 0, at: 0, width: 0 }) }; MAX_OPEN] };
 }
 
+/// Writes the output of `body`, preceded by its length. Positions in `out` stay valid until `body` returns.
+pub fn delimited(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
+    let room = Room::new(out);
+    body(out);
+    room.fill(out.len() - room.end(), out);
+}
+
 /// The length of a value that is being written.
 pub(super) struct OpenLength {
     level: usize,
@@ -23,12 +30,7 @@ impl OpenLength {
     /// Reserves one byte.
     #[inline]
     pub(super) fn new(out: &mut BytesMut) -> Self {
-        let room = Room {
-            buffer: ptr::from_mut(out).addr(),
-            at: out.len(),
-            width: 1,
-        };
-        out.extend_from_slice(&[0]);
+        let room = Room::new(out);
         let level = DEPTH.replace(DEPTH.get() + 1);
         OPEN.with(|open| open.get(level).map(|it| it.set(room)));
         Self { level, room }
@@ -37,13 +39,26 @@ impl OpenLength {
     /// Writes the number of bytes that follow the room.
     #[inline]
     pub(super) fn close(self, out: &mut BytesMut) {
-        let room = OPEN.with(|open| open.get(self.level).map_or(self.room, Cell::get));
+        let room = self.room();
         let len = out.len() - room.end();
         if len < 0x80 {
             out[room.at] = len as u8;
         } else {
-            room.fill(len, out);
+            self.close_long(len, out);
         }
+    }
+
+    fn close_long(&self, len: usize, out: &mut BytesMut) {
+        if len >= LARGE_BYTES && encoded_len_varint(len as u64) > self.room().width {
+            // A value of many small parts is moved once for all levels.
+            widen_open(0, out);
+        }
+        self.room().fill(len, out);
+    }
+
+    #[inline]
+    fn room(&self) -> Room {
+        OPEN.with(|open| open.get(self.level).map_or(self.room, Cell::get))
     }
 }
 
@@ -54,12 +69,16 @@ impl Drop for OpenLength {
     }
 }
 
-/// Prepares the open lengths for `bytes` that the caller appends next.
+/// Prepares the open lengths for at least `bytes` that the caller appends next.
 #[inline]
 pub(super) fn announce(bytes: usize, out: &mut BytesMut) {
     if bytes >= LARGE_BYTES {
-        OPEN.with(|open| widen_all(open.get(..DEPTH.get()).unwrap_or_default(), bytes, out));
+        widen_open(bytes, out);
     }
+}
+
+fn widen_open(bytes: usize, out: &mut BytesMut) {
+    OPEN.with(|open| widen_all(open.get(..DEPTH.get()).unwrap_or_default(), bytes, out));
 }
 
 /// Widens each room for the length that its value has after `bytes` more. Values only grow, so no room becomes wider than the final length.
@@ -70,7 +89,7 @@ fn widen_all(open: &[Cell<Room>], bytes: usize, out: &mut BytesMut) {
     let mut end = out.len();
     let future_end = end + bytes;
     let growth = |room: Room, inner: usize| {
-        encoded_len_varint((future_end + inner - room.end()) as u64) - room.width
+        encoded_len_varint((future_end + inner - room.end()) as u64).saturating_sub(room.width)
     };
     let total = inside_out().fold(0, |inner, it| inner + growth(it.get(), inner));
     if out.capacity() < future_end + total {
@@ -105,11 +124,22 @@ struct Room {
 
 impl Room {
     #[inline]
+    fn new(out: &mut BytesMut) -> Self {
+        let (buffer, at) = (ptr::from_mut(out).addr(), out.len());
+        out.extend_from_slice(&[0]);
+        Self {
+            buffer,
+            at,
+            width: 1,
+        }
+    }
+
+    #[inline]
     const fn end(self) -> usize {
         self.at + self.width
     }
 
-    /// Writes a length of several bytes, and moves the value if the room is too narrow.
+    /// Writes the length, and moves the value if the room is too narrow.
     fn fill(self, len: usize, out: &mut BytesMut) {
         let end = self.at + encoded_len_varint(len as u64);
         if end > self.end() {

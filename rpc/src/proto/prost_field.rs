@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::{
     DecodeError, Field, FieldType, Input, Key, Schema, Value, ValueType,
     collection::{Map, Part, deserialize_list, deserialize_map},
-    encode::{delimited, key, varint},
+    encode::{key, nested, varint},
     field::{Wire, WireRef},
     length::announce,
     record::{record_functions, via},
@@ -263,7 +263,7 @@ macro_rules! map {
             fn put(&self, tag: u32, out: &mut BytesMut) {
                 for (entry_key, message) in self {
                     key(tag, WireType::LengthDelimited, out);
-                    delimited(out, |out| {
+                    nested(out, |out| {
                         Field::put(entry_key, 1, out);
                         if message.encoded_len() != 0 {
                             message.put(2, out);

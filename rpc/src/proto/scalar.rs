@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use prost::encoding::WireType;
+use prost::encoding::{WireType, encoded_len_varint};
 use prost_types::field_descriptor_proto::Type;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -217,6 +217,12 @@ macro_rules! delimited {
             fn put(&self, out: &mut BytesMut) {
                 let $value = self;
                 slice($as_slice, out);
+            }
+
+            #[inline]
+            fn min_put_bytes($value: &Self) -> usize {
+                let len = $as_slice.len();
+                encoded_len_varint(len as u64) + len
             }
 
             #[inline]

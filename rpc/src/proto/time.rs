@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::{
     DecodeError, Input, Schema, Value, ValueType,
-    encode::{delimited, key, refuse, varint},
+    encode::{key, nested, refuse, varint},
 };
 
 /// Common wire format of both types: `int64 seconds = 1; int32 nanos = 2;`.
@@ -24,7 +24,7 @@ struct Parts {
 
 impl Parts {
     fn put(self, out: &mut BytesMut) {
-        delimited(out, |out| {
+        nested(out, |out| {
             if self.seconds != 0 {
                 key(1, WireType::Varint, out);
                 varint(self.seconds as u64, out);

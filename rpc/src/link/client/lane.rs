@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::{
     calls::Answer,
+    patience::Patience,
     state::{ReadingTask, State},
 };
 use crate::{
@@ -26,10 +27,6 @@ use crate::{
 ///
 /// The code with which a server closes the connection says whether it has begun the calls that it did not answer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum number of times that a lane yields to woken callers before it writes. One turn does not suffice on a busy runtime, where the
-/// callers may be in the global queue or on another worker.
-const MAX_DEFERRED_TURNS: usize = 16;
 
 /// Lane as the calls see it.
 pub(super) struct Lane<L: Link> {
@@ -87,6 +84,7 @@ pub(super) async fn run<L: Link>(
                 arrived: Vec::new(),
                 wake: Vec::new(),
                 caller: None,
+                patience: Patience::default(),
                 priority,
             };
             let pump = Pump::new(send, reader, Arc::clone(&lane.outbox), responses);
@@ -159,6 +157,7 @@ pub(super) struct Responses<L: Link> {
     wake: Vec<Waker>,
     /// Call whose caller runs the pump at this moment. Its response does not wake the caller.
     caller: Option<RequestId>,
+    patience: Patience,
     priority: Priority,
 }
 
@@ -189,10 +188,10 @@ impl<L: Link> Frames for Responses<L> {
         }
     }
 
-    fn expects_frames(&self, turns: usize) -> bool {
-        // Most callers make their next call as soon as they run.
+    fn expects_frames(&mut self, turns: usize) -> bool {
+        let calls = &self.state.calls;
         self.priority != Priority::Critical
-            && self.state.calls.has_woken(turns < MAX_DEFERRED_TURNS)
+            && self.patience.waits(turns, |keep| calls.has_woken(keep))
     }
 
     fn is_done(&self) -> bool {

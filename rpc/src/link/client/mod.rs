@@ -9,6 +9,7 @@ mod lane;
 mod lanes;
 mod liveness;
 mod monitor;
+mod patience;
 mod permit;
 mod places;
 mod reserve;

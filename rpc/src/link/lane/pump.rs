@@ -46,7 +46,7 @@ pub(crate) trait Frames: Send {
 
     /// Returns whether tasks that are ready now will probably queue more frames. The pump has let other tasks run `turns` times since its
     /// last write.
-    fn expects_frames(&self, _turns: usize) -> bool {
+    fn expects_frames(&mut self, _turns: usize) -> bool {
         false
     }
 

@@ -8,4 +8,4 @@ mod state;
 mod stream;
 
 pub use calls::{CallCount, Limits};
-pub use serve::{Drain, serve};
+pub use serve::serve;

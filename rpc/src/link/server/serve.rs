@@ -1,11 +1,10 @@
 //! Serves a connection: accepts its streams, detects a silent client, and drains the connection on shutdown.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::watch,
     task::JoinSet,
-    time::{Instant, sleep_until, timeout},
+    time::{sleep_until, timeout},
 };
 
 use super::{
@@ -18,6 +17,7 @@ use crate::{
     dispatch::Dispatch,
     link::{
         budget::Peaks,
+        drain::{Drain, drain_begins},
         io::{Broken, CloseCode, Link, SendHalf, StreamCode},
         lane::Wake,
         ping::{HELLO_ID, put_pong},
@@ -27,9 +27,6 @@ use crate::{
     },
     wire::{FrameType, Hello, WireError},
 };
-
-/// Signal to shut down: `None` while the server runs, then the time until which calls in flight may continue.
-pub type Drain = watch::Receiver<Option<Instant>>;
 
 /// Serves one connection until the peer closes it, or until `drain` signals a shutdown and the calls in flight have ended.
 ///
@@ -53,6 +50,7 @@ pub async fn serve<L: Link, D: Dispatch>(
         silence.spawn(close_when_silent(Arc::clone(&state)));
     }
     let mut streams = JoinSet::new();
+    let mut drains = pin!(drain_begins(&mut drain));
     let until = loop {
         tokio::select! {
             stream = state.link.accept_bi() => match stream {
@@ -66,7 +64,7 @@ pub async fn serve<L: Link, D: Dispatch>(
                 Err(broken) => return log_end(&state.link, &broken),
             },
             Some(_) = streams.join_next() => {}
-            until = drain_begins(&mut drain) => break until,
+            until = &mut drains => break until,
         }
     };
     state.begin_drain();
@@ -106,16 +104,6 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
     tracing::debug!(%peer, ?silent, "closing the connection of a client that is silent");
     let reason = format!("nothing came from the client for {silent:?} (`IrohServer::max_silence`)");
     state.link.close(CloseCode::Unresponsive, &reason);
-}
-
-/// Resolves when the shutdown begins, with the time until which calls in flight may continue.
-async fn drain_begins(drain: &mut Drain) -> Instant {
-    let until = drain.wait_for(Option::is_some).await.map(|until| *until);
-    match until {
-        Ok(until) => until.unwrap_or_else(Instant::now),
-        // The sender was dropped, so no drain can start.
-        Err(_) => std::future::pending().await,
-    }
 }
 
 fn log_end<L: Link>(link: &L, broken: &Broken) {

@@ -18,13 +18,14 @@ use super::http1;
 use super::{
     connection::UNKNOWN_PEER,
     http2,
-    shutdown::{NEXT_CALL_TIMEOUT, shutdown_begins},
+    shutdown::NEXT_CALL_TIMEOUT,
     state::{OpenConnection, ServerState},
 };
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
     call::{Peer, Standing},
+    link::drain_begins,
     transport::grpc::{
         admission::{ClientAccounts, ClientGroup, PendingConnection, Permit, refuse},
         config::MAX_UNKNOWN_CONNECTIONS,
@@ -238,7 +239,7 @@ async fn in_time<T>(limit: Duration, stage: impl Future<Output = io::Result<T>>)
 /// Waits until the server shuts down and a connection without a call has no time left: at the end of the grace period, or at `at_most` if
 /// that is earlier.
 async fn shut_down(server: &mut watch::Receiver<Option<Instant>>, at_most: Option<Instant>) {
-    let until = shutdown_begins(server).await;
+    let until = drain_begins(server).await;
     sleep_until(at_most.map_or(until, |at_most| at_most.min(until))).await;
 }
 

@@ -10,6 +10,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use h2::{
@@ -29,7 +30,7 @@ use super::{
         ConnectionContext, ResponseBody, UNKNOWN_PEER, grace_period_over, response_not_read,
     },
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
-    shutdown::{NEXT_CALL_TIMEOUT, Step},
+    shutdown::{ConnectionShutdown, NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
 };
 use crate::{
@@ -177,20 +178,7 @@ where
         });
         tokio::select! {
             accepted = accepted => match accepted {
-                Some(Ok(())) => while let Some(call) = batch.pop_front() {
-                    if let Some(until) = shutdown.on_call() {
-                        tokio::spawn(async move {
-                            sleep_until(until).await;
-                            call.await;
-                        });
-                    } else {
-                        start(call).await;
-                    }
-                    // A large response is written before the next one is created, which can then reuse its memory.
-                    if connection.has_large_response.swap(false, Ordering::Relaxed) {
-                        break;
-                    }
-                },
+                Some(Ok(())) => start_batch(&mut batch, &connection, &mut shutdown).await,
                 Some(Err(error)) => {
                     broke(&connection, &error);
                     return true;
@@ -227,6 +215,35 @@ where
         }
     }
 }
+
+/// Starts calls until their responses should be written.
+async fn start_batch(
+    batch: &mut VecDeque<Pin<Box<impl Future<Output = ()> + Send + 'static>>>,
+    connection: &ConnectionContext,
+    shutdown: &mut ConnectionShutdown,
+) {
+    let (begun, accounts) = (std::time::Instant::now(), &connection.accounts);
+    while let Some(call) = batch.pop_front() {
+        if let Some(until) = shutdown.on_call() {
+            tokio::spawn(async move {
+                sleep_until(until).await;
+                call.await;
+            });
+        } else {
+            start(call).await;
+        }
+        // A large response is written before the next one is created, which can then reuse its memory.
+        let is_large = connection.has_large_response.swap(false, Ordering::Relaxed);
+        // A call keeps its place until its response is written.
+        let has_room = accounts.calls.has_room() && accounts.calls.used() < accounts.max_calls;
+        if is_large || !has_room || begun.elapsed() >= MAX_BATCH_TIME {
+            break;
+        }
+    }
+}
+
+/// Time after which completed responses no longer wait for the other handlers of their batch.
+const MAX_BATCH_TIME: Duration = Duration::from_millis(1);
 
 /// Maximum number of calls that are started before the first of their responses is written.
 const MAX_BATCH_CALLS: usize = 32;

@@ -9,6 +9,7 @@ use tokio::{
 
 use crate::{
     dispatch::BoxFuture,
+    link::drain_begins,
     random::random_u64,
     transport::grpc::{config::UNKNOWN_PEER_TIME, socket::LINGER},
 };
@@ -88,7 +89,7 @@ impl ConnectionShutdown {
         patience: Duration,
     ) -> Self {
         Self {
-            server: Box::pin(async move { shutdown_begins(&mut server).await }),
+            server: Box::pin(async move { drain_begins(&mut server).await }),
             server_ends: false,
             grace: max_age.grace,
             drain_at: max_age.of_new(Instant::now()),
@@ -195,15 +196,6 @@ async fn at(timer: &mut Option<Pin<Box<Sleep>>>, next: Option<(Step, Instant)>) 
     }
     timer.as_mut().await;
     step
-}
-
-/// Waits until the server shuts down. Returns the time at which calls in flight are aborted.
-pub(crate) async fn shutdown_begins(server: &mut watch::Receiver<Option<Instant>>) -> Instant {
-    match server.wait_for(Option::is_some).await.map(|until| *until) {
-        Ok(until) => until.unwrap_or_else(Instant::now),
-        // The sender was dropped, so no shutdown can begin.
-        Err(_) => std::future::pending().await,
-    }
 }
 
 #[cfg(test)]
