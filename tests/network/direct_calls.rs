@@ -66,7 +66,12 @@ async fn no_outcome_affects_the_next_call() {
                 let result = client.with(PATIENCE).act(action.into()).await;
                 assert_eq!(result.map(|it| it.len()).map_err(|it| it.code()), expected);
             }
-            assert!(client.knows_caller(&Context::with_deadline(PATIENCE)).await.unwrap());
+            assert!(
+                client
+                    .knows_caller(&Context::with_deadline(PATIENCE))
+                    .await
+                    .unwrap()
+            );
             assert_eq!(client.double(21).await.unwrap(), 42);
         }
     }

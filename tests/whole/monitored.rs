@@ -18,8 +18,6 @@ async fn dashboard_and_alerts_use_existing_metrics() {
             "histogram" => {
                 counted.extend(["bucket", "sum", "count"].map(|end| format!("{name}_{end}")));
             }
-            // In OpenMetrics, the series of a counter have the suffix `_total`, and the header of the metric does not.
-            "counter" if !name.ends_with("_total") => drop(counted.insert(format!("{name}_total"))),
             _ => drop(counted.insert(name.to_owned())),
         }
     }
@@ -41,7 +39,7 @@ async fn dashboard_and_alerts_use_existing_metrics() {
     }
 
     // Other requests get an answer, and do not disturb the server.
-    assert!(cluster.get(1, "/").await.starts_with("HTTP/1.1 404"));
+    assert!(cluster.get(1, "/other").await.starts_with("HTTP/1.1 404"));
     let serves = async {
         while cluster.count(1, "blixard_node_serving ").await == 0 {
             tokio::time::sleep(Duration::from_millis(50)).await;

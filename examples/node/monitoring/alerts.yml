@@ -23,6 +23,27 @@ groups:
         annotations:
           summary: "{{ $labels.component }} of {{ $labels.instance }} is degraded"
           description: "`node status FOLDER` prints the reason."
+      - alert: BlixardComponentDown
+        expr: blixard_node_component_serving == 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.component }} of {{ $labels.instance }} does not work"
+          description: "The status page and the log contain the reason."
+      - alert: BlixardRaftStopped
+        expr: blixard_raft_stopped == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "the Raft engine of {{ $labels.instance }} has stopped"
+          description: "The log contains the error. Check the disk, and restart the node."
+      - alert: BlixardOpenFiles
+        expr: process_open_fds{job="blixard"} / process_max_fds > 0.8
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} is close to its limit of open files"
+          description: "Check the number of connections, and raise the limit (LimitNOFILE in systemd)."
       - alert: BlixardNoLeader
         expr: max(blixard_raft_has_leader) == 0
         for: 30s
@@ -65,7 +86,14 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} machines of {{ $labels.instance }} are {{ $labels.state }}"
-          description: "The method List of blixard.vm.v1.VmService returns the reason for each machine."
+          description: "blixard_vm_problem names the machines. The status page and the log contain the reasons."
+      - alert: BlixardMachinePaused
+        expr: blixard_vm_problem{state="paused"}
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "the hypervisor has paused machine {{ $labels.machine }} of {{ $labels.instance }}"
+          description: "The disk may be full. The status page and the log contain the reason."
       - alert: BlixardImageChanged
         expr: blixard_image_images{state="changed"} > 0
         for: 5m

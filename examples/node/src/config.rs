@@ -1,7 +1,6 @@
 //! [`NodeConfig`]: the configuration file of a node. [`RunnerConfig`] describes the settings of the transports.
 
 use std::{
-    fs,
     net::SocketAddr,
     path::{Path, PathBuf},
 };
@@ -19,7 +18,11 @@ use blixard_rpc::{
 use blixard_services::image::Provider;
 use serde::{Deserialize, de::IgnoredAny};
 
-use crate::external::{ExternalHosts, ProviderSettings};
+use crate::{
+    config_file::ConfigFile,
+    external::{ExternalHosts, ProviderSettings},
+    log::LogSettings,
+};
 
 /// Settings of a node.
 #[derive(Debug)]
@@ -48,7 +51,7 @@ pub struct NodeSettings {
     pub data: PathBuf,
     /// File with the roles of the peers. It is read again on SIGHUP.
     pub access: PathBuf,
-    /// Address for `/metrics` over plain HTTP. Only Prometheus should be able to reach this address.
+    /// Address for `/metrics` and the status page, over plain HTTP. Only Prometheus and operators should be able to reach this address.
     pub metrics: Option<SocketAddr>,
     /// Minimum free disk space in bytes. With less free space, the node is degraded.
     #[serde(default = "low_disk_bytes")]
@@ -139,6 +142,8 @@ struct File {
     raft: RaftSettings,
     vm: Option<VmSection>,
     images: Option<ImageSection>,
+    #[serde(rename = "log")]
+    _log: Option<LogSettings>,
     #[serde(rename = "mode")]
     _mode: IgnoredAny,
     #[serde(rename = "reflection")]
@@ -197,11 +202,10 @@ impl NodeConfig {
     ///
     /// Returns the mistakes in the file, with their positions.
     pub fn load_with_hosts(file: &Path) -> Result<(Self, ExternalHosts), Failure> {
+        let own: File = ConfigFile::read(file)?.parse()?;
         let mut runner = RunnerConfig::load_beside(Some(file), "BLIXARD_NODE", &OWN)?;
         runner.migration = over_both(runner.migration, CLUSTER);
         let name = file.display();
-        let text = fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
-        let own: File = toml::from_str(&text).map_err(|error| format!("{name}: {error}"))?;
         if own.images.is_some() {
             runner.migration = over_both(runner.migration, IMAGES);
         }
@@ -395,7 +399,7 @@ const CLUSTER: &str = "blixard.cluster.v1.ClusterService";
 const IMAGES: &str = "blixard.image.v1.ImageService";
 
 /// Sections of the file that `RunnerConfig` does not read.
-const OWN: [&str; 5] = ["node", "members", "raft", "vm", "images"];
+const OWN: [&str; 6] = ["log", "node", "members", "raft", "vm", "images"];
 
 fn binary() -> PathBuf {
     "qemu-system-x86_64".into()

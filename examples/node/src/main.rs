@@ -1,17 +1,14 @@
 //! Command line of the example node. See `lib.rs` for an overview.
 
-use std::{
-    collections::BTreeSet, io::IsTerminal, path::PathBuf, process::ExitCode, time::Duration,
-};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
 
 use blixard_node::{
     Failure,
     backup::{self, Nodes},
-    init, join, member, node, recover, restore, show, status,
+    check, init, join, log, member, node, recover, restore, show, status,
 };
 use blixard_services::cluster::{NewMember, NewToken, PeerRole};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use tracing_subscriber::EnvFilter;
 
 /// A node of a cluster: all Blixard services in one process.
 #[derive(Parser)]
@@ -28,6 +25,11 @@ enum Command {
     Init(init::Options),
     /// Runs a node
     Run {
+        /// Configuration file of the node
+        file: PathBuf,
+    },
+    /// Checks a configuration file without starting the node
+    Check {
         /// Configuration file of the node
         file: PathBuf,
     },
@@ -180,14 +182,10 @@ enum Member {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // openraft logs an error for each message to an unreachable member. The `raft` component already reports this
-    // state in the health of the node.
-    let filter = EnvFilter::try_from_default_env();
-    tracing_subscriber::fmt()
-        .with_env_filter(filter.unwrap_or_else(|_| EnvFilter::new("warn,openraft=error")))
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .init();
+    log::start(match &arguments.command {
+        Some(Command::Run { file }) => Some(file),
+        _ => None,
+    });
     match run(arguments.command).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -202,6 +200,7 @@ async fn run(command: Option<Command>) -> Result<(), Failure> {
         None => show::run().await,
         Some(Command::Init(options)) => init::create(&options),
         Some(Command::Run { file }) => node::run(&file).await,
+        Some(Command::Check { file }) => check::run(&file),
         Some(Command::Begin { folder }) => status::begin(&folder).await,
         Some(Command::Status { folder }) => status::print(&folder).await,
         Some(Command::Token(token)) => member::token(&token.folder, new_token(&token)).await,

@@ -2,7 +2,7 @@
 //! and alerts for them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{
         Arc,
@@ -13,14 +13,17 @@ use std::{
 use blixard_raft_transport::Transport;
 use blixard_rpc::observe::{Family, Metrics};
 use blixard_services::{
-    image::{ImageHost, ImageState, Images},
+    image::ImageHost,
     node::{Components, ServingState},
     status::{ClusterSource, Connections, PathKind, PeerSource, RaftRole},
-    vm::{Qemu, VmHost, VmState, Vms},
+    vm::{Qemu, VmHost},
 };
 use iroh_metrics::Registry;
 
-use crate::carried::Carried;
+use crate::{
+    carried::Carried,
+    inventory::{self, STATES, has_problem, image_state_name, state_name},
+};
 
 /// Sources of the metrics.
 pub struct Sources {
@@ -104,8 +107,7 @@ impl Sources {
             count_images(images, &mut out).await;
         }
         if let Some(iroh) = &self.iroh {
-            // Writing to a string cannot fail.
-            let _ = iroh.encode_openmetrics_to_writer(&mut out);
+            write_iroh(iroh, &mut out);
         }
         out
     }
@@ -147,6 +149,11 @@ impl Sources {
                 "blixard_raft_term",
                 "Current term of this member.",
                 Some(raft.term),
+            ),
+            (
+                "blixard_raft_stopped",
+                "Whether an error has stopped the engine, 1 or 0.",
+                Some(u64::from(!raft.stopped.is_empty())),
             ),
             (
                 "blixard_raft_is_leader",
@@ -237,19 +244,18 @@ impl Sources {
 
 async fn count_machines(machines: &VmHost<Qemu>, out: &mut String) {
     let mut states: BTreeMap<&str, u64> = STATES.iter().map(|(_, name)| (*name, 0)).collect();
-    let (mut recoveries, mut page) = (0, String::new());
-    // The list fails only while the node shuts down.
-    while let Ok(found) = machines.list(page).await {
-        for vm in &found.vms {
-            let state = STATES.iter().find(|(state, _)| *state == vm.state);
-            *states
-                .entry(state.map_or("unknown", |(_, name)| name))
-                .or_default() += 1;
-            recoveries += u64::from(vm.recoveries);
-        }
-        page = found.next_page;
-        if page.is_empty() {
-            break;
+    let machines = inventory::machines(machines).await;
+    let recoveries: u64 = machines.iter().map(|vm| u64::from(vm.recoveries)).sum();
+    let mut family = Family::gauge(
+        out,
+        "blixard_vm_problem",
+        "Machines that have failed, do not answer, or were paused without a request; always 1.",
+    );
+    for vm in &machines {
+        let state = state_name(vm.state);
+        *states.entry(state).or_default() += 1;
+        if has_problem(vm) {
+            family.put(&[("machine", &vm.name), ("state", &state)], 1);
         }
     }
     let mut family = Family::gauge(
@@ -270,27 +276,14 @@ async fn count_machines(machines: &VmHost<Qemu>, out: &mut String) {
 
 async fn count_images(images: &ImageHost, out: &mut String) {
     let mut states = BTreeMap::from([("ready", 0), ("partial", 0), ("evicted", 0), ("changed", 0)]);
-    let (mut shared_bytes, mut fetched_bytes, mut page) = (0, 0, String::new());
-    while let Ok(found) = images.list(page).await {
-        for image in &found.images {
-            let state = match image.state {
-                ImageState::Ready => "ready",
-                ImageState::Partial => "partial",
-                ImageState::Evicted => "evicted",
-                ImageState::Changed => "changed",
-                _ => "unknown",
-            };
-            *states.entry(state).or_default() += 1_u64;
-            // An image with several names is counted once for each name.
-            if image.file.is_empty() {
-                fetched_bytes += image.here_bytes;
-            } else {
-                shared_bytes += image.here_bytes;
-            }
-        }
-        page = found.next_page;
-        if page.is_empty() {
-            break;
+    let (mut shared_bytes, mut fetched_bytes) = (0, 0);
+    for image in inventory::images(images).await {
+        *states.entry(image_state_name(image.state)).or_default() += 1_u64;
+        // An image with several names is counted once for each name.
+        if image.file.is_empty() {
+            fetched_bytes += image.here_bytes;
+        } else {
+            shared_bytes += image.here_bytes;
         }
     }
     let mut family = Family::gauge(
@@ -310,15 +303,22 @@ async fn count_images(images: &ImageHost, out: &mut String) {
     family.put(&[("kind", &"fetched")], fetched_bytes);
 }
 
-const STATES: [(VmState, &str); 10] = [
-    (VmState::Unspecified, "unknown"),
-    (VmState::Created, "created"),
-    (VmState::Starting, "starting"),
-    (VmState::Running, "running"),
-    (VmState::Stopping, "stopping"),
-    (VmState::Stopped, "stopped"),
-    (VmState::Failed, "failed"),
-    (VmState::Paused, "paused"),
-    (VmState::Migrating, "migrating"),
-    (VmState::Deleting, "deleting"),
-];
+/// Appends the metrics of iroh. Its format, OpenMetrics, omits the suffix `_total` in the comments of a counter.
+fn write_iroh(registry: &Registry, out: &mut String) {
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = registry.encode_openmetrics_to_writer(&mut text);
+    let counters = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
+    let counters: BTreeSet<_> = counters.collect();
+    for line in text.lines() {
+        match line.strip_prefix("# ").and_then(|it| it.split(' ').nth(1)) {
+            Some(name) if counters.contains(name) => {
+                *out += &line.replacen(name, &format!("{name}_total"), 1)
+            }
+            _ => *out += line,
+        }
+        out.push('\n');
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -41,19 +41,23 @@ use crate::{
     certificates::Renewal,
     cluster::{ClusterHost, Parts},
     config::{ImageSettings, NodeConfig, VmSettings},
+    config_file::ConfigFile,
     dialler::Dialler,
     directory::Directory,
     disabled::Disabled,
     enter::enter,
     gate::Gate,
     introduce::Introducer,
+    log,
     metrics::{Reloads, Sources},
-    page, probes,
+    monitor::{Events, Host, watch},
+    page::Site,
+    probes,
     store::ClientStore,
 };
 
 /// Runs a node until it receives SIGTERM or SIGINT. On SIGHUP, the node reloads the transports of its services, the
-/// transport for calls to other members, and the access rules.
+/// transport for calls to other members, the access rules and the level of the log.
 ///
 /// # Errors
 ///
@@ -63,18 +67,13 @@ pub async fn run(file: &Path) -> Result<(), Failure> {
     // SIGINT should end a starting process, so they are handled later.
     let mut again = signal(SignalKind::hangup())?;
     let node = Node::start(file).await?;
-    println!("{READY}");
     let mut end = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    println!("{READY}");
     loop {
         tokio::select! {
-            _ = again.recv() => match node.reload(file) {
-                Ok(()) => tracing::warn!("the configuration file was reloaded"),
-                // One event for each mistake in the file.
-                Err(error) => for mistake in error.to_string().lines() {
-                    tracing::error!(mistake, "the configuration file was not reloaded");
-                }
-            },
+            // The node logs the outcome.
+            _ = again.recv() => drop(node.reload(file)),
             _ = end.recv() => break,
             _ = interrupt.recv() => break,
         }
@@ -95,10 +94,13 @@ pub struct Node {
     machines: Option<VmHost<Qemu>>,
     images: Option<ImageHost>,
     reloads: Arc<Reloads>,
+    events: Events,
+    /// The configuration at the start, and after the last reload.
+    files: (ConfigFile, Mutex<ConfigFile>),
     raft: Members,
     _renewal: Option<Renewal>,
     /// Tasks that end with the node.
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
     _watched: Vec<Watched>,
     disabled: Disabled,
     /// Dropped last, so that no other process uses the folder before.
@@ -113,6 +115,7 @@ impl Node {
     /// Returns an error if the file is invalid or a resource cannot be opened.
     pub async fn start(file: &Path) -> Result<Self, Failure> {
         let (mut config, hosts) = NodeConfig::load_with_hosts(file)?;
+        let loaded = ConfigFile::read(file)?;
         let data = &config.node.data;
         let folder = DataFolder::open(data, &config.raft.cluster, config.node.id);
         let folder = folder.map_err(|error| format!("node.data: {error}"))?;
@@ -127,12 +130,16 @@ impl Node {
         let connections = Connections::new();
         let endpoint = if config.needs_iroh() {
             let builder = config.runner.iroh.builder()?.hooks(connections.clone());
-            Some(
-                builder
-                    .bind()
-                    .await
-                    .map_err(|error| format!("iroh.bind: {error}: does this node run already, or does another program use the port?"))?,
-            )
+            let bound = builder.bind().await.map_err(|error| {
+                let address = config
+                    .runner
+                    .iroh
+                    .bind
+                    .map(|it| format!(" = {it}"))
+                    .unwrap_or_default();
+                format!("iroh.bind{address}: {error:#}: {PORT_HINT}")
+            });
+            Some(bound?)
         } else {
             None
         };
@@ -262,11 +269,19 @@ impl Node {
             None => config.runner.runner(router).await?,
         };
         let running = runner.start()?;
+        let (sources, events) = (Arc::new(sources), Events::default());
         if let Some(address) = config.node.metrics {
-            let bound = page::serve(address, Arc::new(sources)).await;
+            let site = Site {
+                sources: Arc::clone(&sources),
+                events: events.clone(),
+                host: Some(Host::new(data.clone())),
+            };
+            let bound = site.serve(address).await;
             bound.map_err(|error| format!("node.metrics = {address}: {error}"))?;
         }
+        events.record("start", false, &started(&config, file));
         let mut tasks = JoinSet::new();
+        tasks.spawn(watch(sources, events.clone()));
         let introducer = Introducer {
             status: raft.clone(),
             directory: directory.clone(),
@@ -288,9 +303,11 @@ impl Node {
             machines,
             images,
             reloads,
+            events,
+            files: (loaded.clone(), Mutex::new(loaded)),
             raft,
             _renewal: renewal,
-            _tasks: tasks,
+            tasks,
             _watched: watched,
             disabled,
             _folder: folder,
@@ -311,12 +328,19 @@ impl Node {
     /// Returns an error if the file is invalid.
     pub fn reload(&self, file: &Path) -> Result<(), Failure> {
         let done = self.apply(file);
+        if let Err(error) = &done {
+            // The mistakes may quote the file, so they are not on the status page.
+            for mistake in error.to_string().lines() {
+                tracing::error!(mistake, "the configuration file was not reloaded");
+            }
+        }
         self.reloads.note(done.is_ok());
         done
     }
 
     fn apply(&self, file: &Path) -> Result<(), Failure> {
         let config = NodeConfig::load(file)?;
+        let loaded = ConfigFile::read(file)?;
         let roles = Gate::check(&config.node.access)?;
         let before = self.transport.mode();
         // `set_mode` and `apply` both check the new settings before they change anything. If the second fails, the
@@ -329,11 +353,43 @@ impl Node {
             self.transport.set_mode(before)?;
             return Err(status.into());
         }
-        self.gate.set_file(roles)
+        self.gate.set_file(roles)?;
+        log::reload(&loaded);
+        self.report_changes(loaded);
+        Ok(())
+    }
+
+    fn report_changes(&self, loaded: ConfigFile) {
+        let mut last = self.files.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut applied = vec!["the roles"];
+        applied.extend(
+            last.changes(&loaded)
+                .into_iter()
+                .filter(|it| is_reloaded(it)),
+        );
+        let pending: Vec<_> = self
+            .files
+            .0
+            .changes(&loaded)
+            .into_iter()
+            .filter(|it| !is_reloaded(it))
+            .collect();
+        let mut text = format!(
+            "the configuration file was reloaded; applied: {}",
+            applied.join(", ")
+        );
+        if !pending.is_empty() {
+            text += &format!("; a restart is needed for: {}", pending.join(", "));
+        }
+        self.events.record("reload", !pending.is_empty(), &text);
+        *last = loaded;
     }
 
     /// Stops the node: refuses new calls, waits for calls in flight, and releases the machines, which keep running.
-    pub async fn shut_down(self) {
+    pub async fn shut_down(mut self) {
+        self.tasks.abort_all();
+        self.events
+            .record("stop", false, "the node stops; its machines keep running");
         self.components.shutdown();
         // Stop the engine first. This ends the streams of other members, which would otherwise delay the shutdown.
         self.raft.shut_down().await;
@@ -348,6 +404,24 @@ impl Node {
             endpoint.close().await;
         }
     }
+}
+
+/// Describes the configuration with which a node has started.
+fn started(config: &NodeConfig, file: &Path) -> String {
+    let page = config
+        .node
+        .metrics
+        .map(|it| format!(", status page at http://{it}/"));
+    format!(
+        "node {} of {} has started with version {} and {}: mode {}, data in {}{}",
+        config.node.id,
+        config.raft.cluster,
+        env!("CARGO_PKG_VERSION"),
+        file.display(),
+        config.runner.mode.name(),
+        config.node.data.display(),
+        page.unwrap_or_default()
+    )
 }
 
 /// Opens the image service. Images that are used by machines are kept in the cache.
@@ -477,6 +551,12 @@ fn policy() -> Policy {
         .needs(store("Status"), Role::Viewer)
 }
 
+/// Returns whether a change of this key takes effect without a restart.
+fn is_reloaded(key: &str) -> bool {
+    key.starts_with("migration.") || ["raft.carry", "node.access", "log.level"].contains(&key)
+}
+
+const PORT_HINT: &str = "does this node run already, or does another program use the port?";
 const IMAGES: &str = "blixard.image.v1.ImageService";
 const MACHINES: &str = "blixard.vm.v1.VmService";
 /// Method that a node calls to send a machine. The receiving node needs the role that the method requires as well.

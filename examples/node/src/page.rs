@@ -1,17 +1,23 @@
-//! HTTP server for `/metrics`.
+//! HTTP server for `/metrics` and the status page.
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use blixard_rpc::observe::Metrics;
 use http_body_util::Full;
 use hyper::{
-    Request, Response, StatusCode, body::Bytes, header::CONTENT_TYPE, server::conn::http1,
+    Request, Response, StatusCode,
+    body::Bytes,
+    header::{self, HeaderValue},
+    server::conn::http1,
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 
-use crate::metrics::Sources;
+use crate::{
+    metrics::Sources,
+    monitor::{ASSETS, Events, Host, overview},
+};
 
 /// Serves the metrics until the process exits. Returns the bound address.
 ///
@@ -19,13 +25,53 @@ use crate::metrics::Sources;
 ///
 /// Returns an error if the address cannot be bound.
 pub async fn serve(address: SocketAddr, sources: Arc<Sources>) -> std::io::Result<SocketAddr> {
-    let listener = TcpListener::bind(address).await?;
-    let bound = listener.local_addr()?;
-    tokio::spawn(accept(listener, sources));
-    Ok(bound)
+    Site {
+        sources,
+        events: Events::default(),
+        host: None,
+    }
+    .serve(address)
+    .await
 }
 
-async fn accept(listener: TcpListener, sources: Arc<Sources>) {
+/// Everything that the server shows.
+pub(crate) struct Site {
+    pub(crate) sources: Arc<Sources>,
+    pub(crate) events: Events,
+    pub(crate) host: Option<Host>,
+}
+
+impl Site {
+    pub(crate) async fn serve(self, address: SocketAddr) -> std::io::Result<SocketAddr> {
+        let listener = TcpListener::bind(address).await?;
+        let bound = listener.local_addr()?;
+        tokio::spawn(accept(listener, Arc::new(self)));
+        Ok(bound)
+    }
+
+    /// Returns the content type and the content at a path.
+    async fn content(&self, path: &str) -> Option<(&'static str, String)> {
+        match path {
+            "/metrics" => {
+                let mut text = self.sources.render().await;
+                if let Some(host) = &self.host {
+                    host.write(&mut text).await;
+                }
+                Some((Metrics::CONTENT_TYPE, text))
+            }
+            "/page.json" => Some((
+                "application/json",
+                overview(&self.sources, &self.events).await.to_string(),
+            )),
+            _ => ASSETS
+                .iter()
+                .find(|it| it.0 == path)
+                .map(|it| (it.1, it.2.to_owned())),
+        }
+    }
+}
+
+async fn accept(listener: TcpListener, site: Arc<Site>) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else {
@@ -40,11 +86,11 @@ async fn accept(listener: TcpListener, sources: Arc<Sources>) {
                 continue;
             }
         };
-        let sources = Arc::clone(&sources);
+        let site = Arc::clone(&site);
         tokio::spawn(async move {
             let answer = service_fn(move |request| {
-                let sources = Arc::clone(&sources);
-                async move { Ok::<_, Infallible>(answer(&request, &sources).await) }
+                let site = Arc::clone(&site);
+                async move { Ok::<_, Infallible>(answer(&request, &site).await) }
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
@@ -57,21 +103,33 @@ async fn accept(listener: TcpListener, sources: Arc<Sources>) {
     }
 }
 
-async fn answer<B>(request: &Request<B>, sources: &Sources) -> Response<Full<Bytes>> {
-    let (status, kind, text) = if request.uri().path() == "/metrics" {
-        (
-            StatusCode::OK,
-            Metrics::CONTENT_TYPE,
-            sources.render().await,
-        )
-    } else {
-        let text = "only /metrics is available\n".to_owned();
-        (StatusCode::NOT_FOUND, "text/plain; charset=utf-8", text)
+async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
+    let path = request.uri().path();
+    let (status, (kind, text)) = match site.content(path).await {
+        Some(content) => (StatusCode::OK, content),
+        None => (
+            StatusCode::NOT_FOUND,
+            (
+                "text/plain; charset=utf-8",
+                "only / and /metrics are available\n".to_owned(),
+            ),
+        ),
     };
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
-    let kind = hyper::header::HeaderValue::from_static(kind);
-    response.headers_mut().insert(CONTENT_TYPE, kind);
+    let mut set = |name, value| {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value))
+    };
+    set(header::CONTENT_TYPE, kind);
+    set(header::CACHE_CONTROL, "no-store");
+    set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
+    set(header::CONTENT_SECURITY_POLICY, "default-src 'self'");
+    if path != "/metrics" {
+        // Open pages would otherwise occupy the connections that Prometheus needs.
+        set(header::CONNECTION, "close");
+    }
     response
 }
 

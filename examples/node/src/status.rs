@@ -109,6 +109,19 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
         return Err("the cluster has no members".into());
     };
     let first = NodeClient::new(first.clone());
+    let status = first.with(patience()).status().await?;
+    if !status.voters.is_empty() {
+        admin.close().await;
+        let leader = status.leader.map_or_else(
+            || "no leader is known".to_owned(),
+            |id| format!("the leader is {id}"),
+        );
+        return Err(format!(
+            "{:?} are a cluster already, and {leader}: `node status` shows its state",
+            status.voters
+        )
+        .into());
+    }
     first.with(patience()).begin(members.clone()).await?;
     // Wait for the election, so that the cluster is ready for use.
     while first.with(patience()).status().await?.leader.is_none() {

@@ -1,0 +1,75 @@
+//! The machines and images of a node, and the names of their states in metrics, events and the status page.
+
+use blixard_services::{
+    image::{Image, ImageHost, ImageState, Images as _},
+    vm::{Cause, Qemu, Vm, VmHost, VmState, Vms as _},
+};
+
+/// Returns all machines. The list is incomplete only while the node shuts down.
+pub(crate) async fn machines(host: &VmHost<Qemu>) -> Vec<Vm> {
+    pages(|page| async { host.list(page).await.ok().map(|it| (it.vms, it.next_page)) }).await
+}
+
+pub(crate) async fn images(host: &ImageHost) -> Vec<Image> {
+    pages(|page| async {
+        host.list(page)
+            .await
+            .ok()
+            .map(|it| (it.images, it.next_page))
+    })
+    .await
+}
+
+/// Returns whether a machine has failed, does not answer, or was paused without a request.
+pub(crate) fn has_problem(vm: &Vm) -> bool {
+    let by_hypervisor = vm
+        .reason
+        .as_ref()
+        .is_some_and(|it| it.cause == Cause::Hypervisor);
+    matches!(vm.state, VmState::Failed | VmState::Unspecified)
+        || vm.state == VmState::Paused && by_hypervisor
+}
+
+pub(crate) fn state_name(state: VmState) -> &'static str {
+    STATES
+        .iter()
+        .find(|it| it.0 == state)
+        .map_or("unknown", |it| it.1)
+}
+
+pub(crate) const fn image_state_name(state: ImageState) -> &'static str {
+    match state {
+        ImageState::Ready => "ready",
+        ImageState::Partial => "partial",
+        ImageState::Evicted => "evicted",
+        ImageState::Changed => "changed",
+        _ => "unknown",
+    }
+}
+
+async fn pages<T, F: Future<Output = Option<(Vec<T>, String)>>>(
+    list: impl Fn(String) -> F,
+) -> Vec<T> {
+    let (mut all, mut page) = (Vec::new(), String::new());
+    while let Some((items, next)) = list(page).await {
+        all.extend(items);
+        page = next;
+        if page.is_empty() {
+            break;
+        }
+    }
+    all
+}
+
+pub(crate) const STATES: [(VmState, &str); 10] = [
+    (VmState::Unspecified, "unknown"),
+    (VmState::Created, "created"),
+    (VmState::Starting, "starting"),
+    (VmState::Running, "running"),
+    (VmState::Stopping, "stopping"),
+    (VmState::Stopped, "stopped"),
+    (VmState::Failed, "failed"),
+    (VmState::Paused, "paused"),
+    (VmState::Migrating, "migrating"),
+    (VmState::Deleting, "deleting"),
+];
