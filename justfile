@@ -69,6 +69,10 @@ mutants *NAMES:
 peers *ARGS:
     cargo run --release -p peers -- {{ARGS}}
 
+# Compares the compile times of messages and services with those of tonic and prost.
+bench-compile *CASES:
+    python3 benches/compile.py {{CASES}}
+
 # Compares the instruction counts of the hot paths with the checked-in counts; needs valgrind. `just instructions lane 64` prints one count.
 instructions *ARGS:
     bash .ci/instructions {{ARGS}}
