@@ -81,6 +81,9 @@ pub(crate) enum Command {
     Ticket(Ticket),
     #[command(subcommand)]
     Target(Target),
+    #[cfg(feature = "node")]
+    #[command(flatten)]
+    Cluster(crate::cluster::ClusterCommand),
     /// Print the completions for a shell
     #[command(
         after_help = "Examples:\n  blixard completions bash > ~/.local/share/bash-completion/completions/blixard"
@@ -116,6 +119,8 @@ impl Command {
             Self::Key(command) => command.run(output),
             Self::Ticket(command) => command.run(output),
             Self::Target(command) => command.run(output),
+            #[cfg(feature = "node")]
+            Self::Cluster(command) => command.run(output).await,
             Self::Completions { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Cli::command(), "blixard", &mut script);

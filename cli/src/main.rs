@@ -1,6 +1,8 @@
 //! `blixard`: calls, inspects and forwards services over iroh and gRPC.
 
 mod args;
+#[cfg(feature = "node")]
+mod cluster;
 mod commands;
 mod duration;
 mod error;
@@ -18,22 +20,16 @@ use std::{env, io, process::ExitCode, thread::available_parallelism};
 use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::EnvFilter;
 
-use crate::{args::Cli, error::Error, output::Output};
+use crate::{
+    args::{Cli, Command},
+    error::Error,
+    output::Output,
+};
 
 fn main() -> ExitCode {
     let cli = Cli::read();
     let output = Output::new(cli.json);
-    let level = if cli.command.is_server() {
-        "blixard=info,blixard_rpc=warn"
-    } else {
-        "off"
-    };
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::try_from_env("BLIXARD_LOG").unwrap_or_else(|_| level.into()))
-        .with_writer(io::stderr)
-        .with_ansi(false)
-        .log_internal_errors(false)
-        .init();
+    start_log(&cli.command);
 
     // The command runs on this thread. Connections have their own threads, and stay alive while the reader of the output pauses.
     let runtime = runtime(cli.command.is_server())
@@ -50,6 +46,26 @@ fn main() -> ExitCode {
             ExitCode::from(error.exit as u8)
         }
     }
+}
+
+fn start_log(command: &Command) {
+    #[cfg(feature = "node")]
+    if let Command::Cluster(command) = command
+        && let Some(file) = command.served_file()
+    {
+        return blixard_node::log::start(Some(file));
+    }
+    let level = if command.is_server() {
+        "blixard=info,blixard_rpc=warn"
+    } else {
+        "off"
+    };
+    tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::try_from_env("BLIXARD_LOG").unwrap_or_else(|_| level.into()))
+        .with_writer(io::stderr)
+        .with_ansi(false)
+        .log_internal_errors(false)
+        .init();
 }
 
 fn runtime(is_server: bool) -> io::Result<Runtime> {

@@ -50,7 +50,7 @@ impl Output {
         self.raw(json_line(json).as_bytes())
     }
 
-    /// Prints bytes that contain no text of a peer.
+    /// Prints bytes unchanged. They contain no text of a peer, unless the user has asked for exactly these bytes.
     pub(crate) fn raw(self, bytes: &[u8]) -> Result<()> {
         let mut stdout = io::stdout().lock();
         stdout

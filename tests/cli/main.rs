@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod calls;
+#[cfg(feature = "node")]
+mod cluster;
 mod diagnosis;
 mod files;
 mod forwarding;

@@ -106,7 +106,7 @@ fn nearest(message: &str) -> Option<&str> {
         .skip(1)
         .step_by(2);
     let unknown = names.next()?.to_lowercase();
-    let scores = names.map(|name| (strsim::jaro_winkler(&unknown, name), name));
+    let scores = names.map(|name| (strsim::normalized_damerau_levenshtein(&unknown, name), name));
     let (score, name) = scores.max_by(|a, b| a.0.total_cmp(&b.0))?;
     (score >= MIN_SIMILARITY).then_some(name)
 }
@@ -120,4 +120,4 @@ fn flatten(prefix: &str, table: Table, values: &mut BTreeMap<String, Value>) {
     }
 }
 
-const MIN_SIMILARITY: f64 = 0.8;
+const MIN_SIMILARITY: f64 = 0.6;

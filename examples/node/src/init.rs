@@ -317,12 +317,16 @@ fn members(nodes: &Nodes) -> Vec<MemberText> {
 
 fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
     let (count, folder) = (nodes.len(), folder.display());
+    let is_blixard = std::env::current_exe().is_ok_and(|it| it.ends_with("blixard"));
+    let program = if is_blixard { "blixard node" } else { "node" };
     println!("made {count} nodes in {folder}");
     if !on_hosts {
         for (node, _) in nodes {
-            println!("  node run {folder}/node-{}.toml", node.id);
+            println!("  {program} run {folder}/node-{}.toml", node.id);
         }
-        println!("then, once:\n  node begin {folder}\nand at any time:\n  node status {folder}");
+        println!(
+            "then, once:\n  {program} begin {folder}\nand at any time:\n  {program} status {folder}"
+        );
         return;
     }
     println!("copy each folder to its host, and run the node there:");
@@ -334,7 +338,7 @@ fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
     ) in nodes
     {
         println!(
-            "  {folder}/node-{id} to {}: cd node-{id} && node run node.toml",
+            "  {folder}/node-{id} to {}: cd node-{id} && {program} run node.toml",
             names[0]
         );
         if iroh.is_none() {
@@ -345,7 +349,7 @@ fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
         }
     }
     println!(
-        "then, once:\n  node begin {folder}/admin\nand at any time:\n  node status {folder}/admin\nKeep {folder}/admin in a safe place: it contains the keys of the administrator and of the authority."
+        "then, once:\n  {program} begin {folder}/admin\nand at any time:\n  {program} status {folder}/admin\nKeep {folder}/admin in a safe place: it contains the keys of the administrator and of the authority."
     );
 }
 

@@ -1,4 +1,4 @@
-//! Commands that list and change the members of a cluster.
+//! Commands that list and change the members of a cluster. Changes return a description of their result.
 
 use std::{fmt::Write as _, path::Path, time::Duration};
 
@@ -11,21 +11,25 @@ use blixard_services::cluster::{
 
 use crate::{files, quoted::quoted, status::Admin};
 
-/// Prints the members and the clients that have joined, as a table or as JSON.
+/// Returns the members and the clients that have joined, as a table or as JSON.
 ///
 /// # Errors
 ///
 /// Returns an error if no member responds.
-pub async fn list(folder: &Path, json: bool) -> Result<(), Failure> {
+pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
     let admin = Admin::of(folder).await?;
     let list = admin.cluster().await?.list().await?;
-    print!("{}", if json { to_json(&list) } else { table(&list) });
     if list.leader.is_none() {
         eprintln!("the cluster has no leader; the list may be outdated");
     }
-    files::write_members(folder, &list.members)?;
+    if let Err(error) = files::write_members(folder, &list.members) {
+        eprintln!(
+            "the list of nodes in {} cannot be updated: {error}",
+            folder.display()
+        );
+    }
     admin.close().await;
-    Ok(())
+    Ok(if json { to_json(&list) } else { table(&list) })
 }
 
 /// Adds a node.
@@ -33,7 +37,7 @@ pub async fn list(folder: &Path, json: bool) -> Result<(), Failure> {
 /// # Errors
 ///
 /// Returns an error if the node cannot be reached, or if its id belongs to another node.
-pub async fn add(folder: &Path, member: NewMember) -> Result<(), Failure> {
+pub async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
     let id = member.id;
     change(folder, async |cluster| {
         Ok(match cluster.add(member).await?.changed {
@@ -49,7 +53,7 @@ pub async fn add(folder: &Path, member: NewMember) -> Result<(), Failure> {
 /// # Errors
 ///
 /// Returns an error if the node is the only one, or if there is no such client.
-pub async fn remove(folder: &Path, who: &str) -> Result<(), Failure> {
+pub async fn remove(folder: &Path, who: &str) -> Result<String, Failure> {
     change(folder, async |cluster| {
         let changed = match who.parse() {
             Ok(id) => cluster.remove(id).await?.changed,
@@ -63,12 +67,12 @@ pub async fn remove(folder: &Path, who: &str) -> Result<(), Failure> {
     .await
 }
 
-/// Replaces a member that runs with an empty data folder. If the member does not respond, prints how another machine can replace it.
+/// Replaces a member that runs with an empty data folder. If the member does not respond, returns how another machine can replace it.
 ///
 /// # Errors
 ///
 /// Returns an error if there is no such member.
-pub async fn replace(folder: &Path, id: u64) -> Result<(), Failure> {
+pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
     change(folder, async |cluster| {
         match cluster.replace(id).await {
             Ok(done) if done.changed => {
@@ -76,7 +80,7 @@ pub async fn replace(folder: &Path, id: u64) -> Result<(), Failure> {
             }
             Ok(_) => return Ok(format!("node {id} has its data; nothing was changed")),
             // The member does not respond.
-            Err(status) if status.code() == Code::FailedPrecondition => println!("{status}\n"),
+            Err(status) if status.code() == Code::FailedPrecondition => eprintln!("{status}\n"),
             Err(status) => return Err(status.into()),
         }
         let token = NewToken {
@@ -95,7 +99,7 @@ pub async fn replace(folder: &Path, id: u64) -> Result<(), Failure> {
 /// # Errors
 ///
 /// Returns an error if the node cannot become the leader.
-pub async fn lead(folder: &Path, id: u64) -> Result<(), Failure> {
+pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
     change(folder, async |cluster| {
         cluster.transfer(id).await?;
         Ok(format!("node {id} is the leader"))
@@ -123,11 +127,11 @@ fn next_step(token: &str) -> String {
     format!("On the new machine:\n  node join {token} FOLDER")
 }
 
-/// Changes the cluster, prints the result, and updates the list of members in the folder.
+/// Changes the cluster, and updates the list of members in the folder.
 async fn change(
     folder: &Path,
     change: impl AsyncFnOnce(&ClusterAdminClient) -> Result<String, Failure>,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     let admin = Admin::of(folder).await?;
     let cluster = admin.cluster().await?;
     let done = change(&cluster).await;
@@ -137,8 +141,7 @@ async fn change(
         files::write_members(folder, &list.members)?;
     }
     admin.close().await;
-    println!("{}", done?);
-    Ok(())
+    done
 }
 
 fn table(list: &ListResponse) -> String {

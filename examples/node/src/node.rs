@@ -48,6 +48,7 @@ use crate::{
     enter::enter,
     gate::Gate,
     introduce::Introducer,
+    kv::{KvHost, KvServer},
     log,
     metrics::{Reloads, Sources},
     monitor::{Events, Host, watch},
@@ -248,6 +249,10 @@ impl Node {
         };
         let router = router
             .add(ClusterAdminServer::new(host))
+            .add(KvServer::new(KvHost {
+                replica: Arc::clone(&replica),
+                directory: directory.clone(),
+            }))
             .add(NodeServer::new(ClientStore(replica)))
             .layer(gate.clone())
             .layer(carried)
@@ -542,7 +547,13 @@ fn registry(endpoint: &Endpoint) -> Registry {
 fn policy() -> Policy {
     let store = |method: &str| format!("/raft_cluster.v1.Node/{method}");
     let cluster = |method: &str| format!("/blixard.cluster.v1.ClusterService/{method}");
+    let kv = |method: &str| format!("/blixard.kv.v1.KvService/{method}");
     Policy::new()
+        .needs(kv("Get"), Role::Viewer)
+        .needs(kv("List"), Role::Viewer)
+        .needs(kv("Put"), Role::Operator)
+        .needs(kv("Remove"), Role::Operator)
+        .needs(kv("Forward"), Role::Node)
         .needs(cluster("List"), Role::Operator)
         .needs(cluster("Forward"), Role::Node)
         .needs(store("Put"), Role::Operator)

@@ -13,7 +13,7 @@ use blixard_rpc::Status;
 #[derive(Clone, Debug)]
 pub struct ClientStore(pub Arc<Replica>);
 
-fn check(key: &str) -> Result<(), KvError> {
+pub(crate) fn check(key: &str) -> Result<(), KvError> {
     if is_reserved(key) {
         let status = Status::permission_denied("this key is reserved for the nodes");
         return Err(KvError::Other(status));

@@ -14,7 +14,7 @@ use blixard_raft_transport::{
     Inbound, Member, Network, Transport, TransportConfig,
     openraft::{
         Clients, Cluster, Folder, LogStore, MAX_COMMAND_BYTES, MemberInfo, Membership, OpenRaft,
-        StateExport, StateReader, StateStore, StoreOptions, Types, compact, open,
+        StateExport, StateReader, StateStore, StoreOptions, Types, View, compact, open,
     },
 };
 use blixard_rpc::{
@@ -278,6 +278,54 @@ impl Replica {
         export.map_err(|error| Status::data_loss(format!("the data cannot be read: {error}")))
     }
 
+    /// Removes a key. Returns whether it existed.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`put`](Node::put).
+    pub async fn remove(&self, key: String) -> Result<bool, KvError> {
+        Ok(key.len() <= MAX_VALUE_BYTES && self.write(Command::Remove { key }).await?.1)
+    }
+
+    /// Returns a view that contains every write that was acknowledged before the call.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`get`](Node::get).
+    pub async fn view(&self) -> Result<View, KvError> {
+        self.confirm().await?;
+        self.reader.view().map_err(failed)
+    }
+
+    /// Returns the index of the entry, and whether the key existed.
+    async fn write(&self, command: Command) -> Result<(u64, bool), KvError> {
+        if let Some(reason) = self.log.blocked() {
+            return Err(KvError::Other(Status::resource_exhausted(reason)));
+        }
+        match self.raft.client_write(command).await {
+            Ok(done) => Ok((done.log_id.index, done.data == Some(true))),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
+                Err(KvError::NotLeader {
+                    leader: to.leader_id,
+                })
+            }
+            Err(error) => Err(KvError::Unclear {
+                reason: error.to_string(),
+            }),
+        }
+    }
+
+    async fn confirm(&self) -> Result<(), KvError> {
+        // A majority confirms that this node is still the leader, so its local copy is up to date.
+        self.raft
+            .ensure_linearizable(ReadPolicy::ReadIndex)
+            .await
+            .map_err(|error| KvError::NotLeader {
+                leader: error.forward_to_leader().and_then(|to| to.leader_id),
+            })?;
+        Ok(())
+    }
+
     /// Returns the configured information about a member.
     fn info(&self, id: u64) -> Result<MemberInfo, KvError> {
         let address = self.addresses.get(&id);
@@ -302,30 +350,11 @@ impl Node for Replica {
                 "key and value have {bytes} bytes; they may have {MAX_VALUE_BYTES} together"
             ))));
         }
-        if let Some(reason) = self.log.blocked() {
-            return Err(KvError::Other(Status::resource_exhausted(reason)));
-        }
-        match self.raft.client_write(Command::Put { key, value }).await {
-            Ok(done) => Ok(done.log_id.index),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
-                Err(KvError::NotLeader {
-                    leader: to.leader_id,
-                })
-            }
-            Err(error) => Err(KvError::Unclear {
-                reason: error.to_string(),
-            }),
-        }
+        Ok(self.write(Command::Put { key, value }).await?.0)
     }
 
     async fn get(&self, key: String) -> Result<Found, KvError> {
-        // A majority confirms that this node is still the leader, so its local copy is up to date.
-        self.raft
-            .ensure_linearizable(ReadPolicy::ReadIndex)
-            .await
-            .map_err(|error| KvError::NotLeader {
-                leader: error.forward_to_leader().and_then(|to| to.leader_id),
-            })?;
+        self.confirm().await?;
         self.local(key).await
     }
 

@@ -89,7 +89,8 @@ impl Seen {
             .components
             .entry(name.clone())
             .or_insert(ServingState::Serving);
-        if *seen == state {
+        // The first check of KVM can take longer than `SETTLE`.
+        if *seen == state || reason.starts_with("it has not reported") {
             return;
         }
         let is_problem = state != ServingState::Serving;

@@ -146,4 +146,4 @@ macro_rules! via {
     };
 }
 
-pub(in crate::proto) use {record_functions, via};
+pub(crate) use {record_functions, via};

@@ -1,0 +1,241 @@
+//! `blixard image`.
+
+use blixard_rpc::{Channel, Status};
+use blixard_services::{
+    cluster::{ClusterAdmin as _, ClusterAdminClient},
+    image::{
+        self, GetEvent, ImageFormat, ImageState, Images as _, ImagesClient, Progress, Provider,
+        ShareEvent,
+    },
+};
+use clap::Subcommand;
+use indicatif::{ProgressBar, ProgressFinish};
+use serde_json::json;
+
+use super::{
+    format::{print_list, size, to_json, word},
+    nodes::{Nodes, of_node},
+};
+use crate::{
+    error::{Error, Result},
+    output::Output,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Image {
+    /// Make a file in the image folder of a node an image; the file must not change afterwards
+    #[command(after_help = "Examples:\n  blixard image share debian debian-13.qcow2 --node 1")]
+    Share {
+        /// Name of the image
+        name: String,
+        /// Path below `images.shared` on the node
+        file: String,
+        /// Format of the file [default: qcow2 if its name ends with .qcow2, otherwise raw]
+        #[arg(long, value_parser = ["raw", "qcow2"])]
+        format: Option<String>,
+    },
+    /// Make nodes fetch an image from the nodes that have it
+    #[command(
+        after_help = "Examples:\n  blixard image get debian\n  blixard image get debian --node 2"
+    )]
+    Get {
+        /// Name of the image
+        name: String,
+    },
+    /// List images
+    #[command(after_help = "Examples:\n  blixard image ls")]
+    Ls,
+    /// Remove an image from one node; a shared file stays
+    #[command(after_help = "Examples:\n  blixard image rm debian --node 2")]
+    Rm {
+        /// Name of the image
+        name: String,
+    },
+}
+
+impl Image {
+    pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
+        match self {
+            Self::Share { name, file, format } => {
+                let is_qcow2 = format.map_or_else(|| file.ends_with(".qcow2"), |it| it == "qcow2");
+                share(
+                    nodes,
+                    name,
+                    file,
+                    if is_qcow2 {
+                        ImageFormat::Qcow2
+                    } else {
+                        ImageFormat::Raw
+                    },
+                )
+                .await
+            }
+            Self::Get { name } => get(nodes, &name).await,
+            Self::Ls => {
+                let lists = nodes.ask(list).await?;
+                let columns = ["NAME", "NODE", "STATE", "FORMAT", "SIZE", "HASH", "USED BY"];
+                print_list(nodes.output, MESSAGE, &lists.found, columns, |node, it| {
+                    [
+                        it.name.clone(),
+                        node.to_string(),
+                        word(it.state),
+                        word(it.format),
+                        size(it.size_bytes),
+                        format!("{:.12}", it.hash),
+                        it.used_by.join(","),
+                    ]
+                })?;
+                lists.complete()
+            }
+            Self::Rm { name } => {
+                let (node, image) = nodes
+                    .ask(async |it| describe(it, &name).await)
+                    .await?
+                    .only("image", &name)?;
+                ImagesClient::new(nodes.channel(node))
+                    .remove(image.name, image.hash)
+                    .await?;
+                nodes.output.result(
+                    &json!({ "node": node, "name": name }),
+                    [format!("{name} was removed from node {node}")],
+                )
+            }
+        }
+    }
+}
+
+pub(super) async fn describe(channel: Channel, name: &str) -> Result<image::Image, Status> {
+    Ok(ImagesClient::new(channel)
+        .describe(name.to_owned())
+        .await?
+        .image)
+}
+
+async fn list(channel: Channel) -> Result<Vec<image::Image>, Status> {
+    let images = ImagesClient::new(channel);
+    let mut all = images.list(String::new()).await?;
+    while !all.next_page.is_empty() {
+        let next = images.list(all.next_page).await?;
+        all.images.extend(next.images);
+        all.next_page = next.next_page;
+    }
+    Ok(all.images)
+}
+
+async fn share(nodes: &Nodes, name: String, file: String, format: ImageFormat) -> Result<()> {
+    let [node] = nodes.selected().collect::<Vec<_>>()[..] else {
+        return Err(Error::usage("name the node that has the file with --node"));
+    };
+    let (images, transfer) = (
+        ImagesClient::new(nodes.channel(node)),
+        Transfer::new(nodes.output, node),
+    );
+    let mut events = images
+        .share(name, file, format, Vec::new())
+        .await
+        .map_err(|it| of_node(node, it))?;
+    while let Some(next) = events.next().await {
+        match next?.event {
+            ShareEvent::Progress(progress) => transfer.advance(&progress),
+            ShareEvent::Done(done) => transfer.finish(&done.image)?,
+            ShareEvent::Unknown => {}
+        }
+    }
+    Ok(())
+}
+
+async fn get(nodes: &Nodes, name: &str) -> Result<()> {
+    let mut holders = nodes.all().ask(async |it| describe(it, name).await).await?;
+    holders.found.retain(|it| it.1.state == ImageState::Ready);
+    let ids: Vec<_> = holders.found.iter().map(|it| it.0).collect();
+    holders.found.dedup_by(|a, b| a.1.hash == b.1.hash);
+    if holders.found.len() > 1 {
+        return Err(Error::failed(format!(
+            "the nodes {ids:?} have different images named {name:?}; remove the wrong ones first"
+        )));
+    }
+    let (holder, image) = holders.only("image", name)?;
+    let members = ClusterAdminClient::new(nodes.channel(holder))
+        .list()
+        .await?
+        .members;
+    let providers = members
+        .into_iter()
+        .filter(|it| ids.contains(&it.id) && !it.iroh.is_empty());
+    let providers: Vec<_> = providers
+        .map(|it| Provider {
+            key: it.key,
+            addresses: vec![it.iroh],
+            ..Provider::default()
+        })
+        .collect();
+    for node in nodes.selected() {
+        let (images, transfer) = (
+            ImagesClient::new(nodes.channel(node)),
+            Transfer::new(nodes.output, node),
+        );
+        if ids.contains(&node) {
+            transfer.finish(&describe(nodes.channel(node), name).await?)?;
+            continue;
+        }
+        let events = images
+            .get(
+                name.to_owned(),
+                image.hash.clone(),
+                image.format,
+                providers.clone(),
+            )
+            .await;
+        let mut events = events.map_err(|it| of_node(node, it))?;
+        while let Some(next) = events.next().await {
+            match next.map_err(|it| of_node(node, it))?.event {
+                GetEvent::Progress(progress) => transfer.advance(&progress),
+                GetEvent::Done(done) => transfer.finish(&done.image)?,
+                GetEvent::Unknown => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Shows the progress in MiB on a terminal, and then the result.
+struct Transfer {
+    output: Output,
+    node: u64,
+    bar: ProgressBar,
+}
+
+impl Transfer {
+    fn new(output: Output, node: u64) -> Self {
+        let bar = if output.is_pretty() {
+            ProgressBar::no_length()
+        } else {
+            ProgressBar::hidden()
+        };
+        Self {
+            output,
+            node,
+            bar: bar.with_finish(ProgressFinish::AndClear),
+        }
+    }
+
+    fn advance(&self, progress: &Progress) {
+        self.bar.set_length(progress.total_bytes >> 20);
+        self.bar.set_position(progress.done_bytes >> 20);
+    }
+
+    fn finish(&self, image: &image::Image) -> Result<()> {
+        self.bar.finish_and_clear();
+        let line = format!(
+            "{} is ready on node {}: {}, {}",
+            image.name,
+            self.node,
+            word(image.format),
+            size(image.size_bytes)
+        );
+        self.output
+            .result(&to_json(MESSAGE, self.node, image)?, [line])
+    }
+}
+
+const MESSAGE: &str = "image.v1.Image";

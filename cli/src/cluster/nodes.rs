@@ -1,0 +1,225 @@
+//! [`Nodes`]: the nodes to which a command applies.
+
+use std::{collections::BTreeMap, env, path::PathBuf, time::Duration};
+
+use blixard_node::{Failure, status::Admin};
+use blixard_rpc::{Channel, Code, Status, runner::Prefer};
+use clap::Args;
+use futures_util::future::join_all;
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::{
+    error::{Error, Exit, Result},
+    output::Output,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct ClusterArgs {
+    /// Folder that `blixard node init` or `join` has created [default: $BLIXARD_CLUSTER, or the current folder]
+    #[arg(
+        short = 'C',
+        long,
+        global = true,
+        value_name = "FOLDER",
+        help_heading = "Cluster"
+    )]
+    pub(super) cluster: Option<PathBuf>,
+}
+
+impl ClusterArgs {
+    pub(super) fn folder(self) -> Result<PathBuf> {
+        let folder = self.cluster.unwrap_or_else(|| {
+            env::var_os("BLIXARD_CLUSTER").map_or_else(|| ".".into(), PathBuf::from)
+        });
+        match folder.join("members").metadata() {
+            Ok(_) => Ok(folder),
+            Err(error) => {
+                let cause = format!(
+                    "{error}; name the folder of `blixard node init` or `join` with --cluster or BLIXARD_CLUSTER"
+                );
+                Err(Error::file("read", &folder.join("members"), cause))
+            }
+        }
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct NodeArgs {
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+    /// Use only this node [default: all nodes]
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_name = "ID",
+        help_heading = "Cluster"
+    )]
+    node: Option<u64>,
+}
+
+impl NodeArgs {
+    /// Runs a command, and closes its connections.
+    pub(super) async fn with(
+        self,
+        output: Output,
+        command: impl AsyncFnOnce(&Nodes) -> Result<()>,
+    ) -> Result<()> {
+        let admin = Admin::preferring(Prefer::Grpc, &self.cluster.folder()?)
+            .await
+            .map_err(failure)?;
+        let nodes = Nodes {
+            channels: admin.channels.clone(),
+            only: self.node,
+            output,
+        };
+        if let Some(id) = self.node.filter(|id| !nodes.channels.contains_key(id)) {
+            let known = nodes.channels.keys();
+            return Err(Error::usage(format!(
+                "there is no node {id}, but {known:?}; `blixard member ls` updates this list"
+            )));
+        }
+        let result = command(&nodes).await;
+        let _ = timeout(CLOSE_PATIENCE, admin.close()).await;
+        result
+    }
+}
+
+pub(super) struct Nodes {
+    channels: BTreeMap<u64, Channel>,
+    only: Option<u64>,
+    pub(super) output: Output,
+}
+
+impl Nodes {
+    /// Returns the channel of a node whose id this type has returned.
+    pub(super) fn channel(&self, id: u64) -> Channel {
+        self.channels[&id].clone()
+    }
+
+    pub(super) fn selected(&self) -> impl Iterator<Item = u64> {
+        self.channels
+            .keys()
+            .copied()
+            .filter(|id| self.only.is_none_or(|only| only == *id))
+    }
+
+    /// Returns all nodes, regardless of `--node`.
+    pub(super) fn all(&self) -> Self {
+        Self {
+            channels: self.channels.clone(),
+            only: None,
+            output: self.output,
+        }
+    }
+
+    /// Asks the selected nodes at the same time. Nodes without the service or the requested item are left out. Other failures are warnings,
+    /// unless all nodes fail.
+    pub(super) async fn ask<T>(
+        &self,
+        ask: impl AsyncFn(Channel) -> Result<T, Status>,
+    ) -> Result<Answers<T>> {
+        let asked = self
+            .selected()
+            .map(async |id| (id, promptly(ask(self.channel(id))).await));
+        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        for (id, answer) in join_all(asked).await {
+            match answer {
+                Ok(answer) => found.push((id, answer)),
+                Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {}
+                Err(status) => errors.push(of_node(id, status)),
+            }
+        }
+        if errors.len() == self.selected().count()
+            && let Some(error) = errors.drain(..).next()
+        {
+            return Err(error);
+        }
+        for Error { message, .. } in &errors {
+            self.output.aside(
+                &json!({ "warning": message }),
+                [format!("warning: {message}")],
+            );
+        }
+        Ok(Answers {
+            found,
+            missing: errors.first().map(|it| it.exit),
+        })
+    }
+}
+
+pub(super) struct Answers<T> {
+    /// With the ids of the nodes.
+    pub(super) found: Vec<(u64, T)>,
+    missing: Option<Exit>,
+}
+
+impl<T> Answers<T> {
+    /// Fails if a node has not answered, so that scripts notice an incomplete list.
+    pub(super) fn complete(&self) -> Result<()> {
+        self.missing.map_or(Ok(()), |exit| Err(Error::silent(exit)))
+    }
+
+    /// Returns the only node that has an item. `kind` is the group of commands for such items.
+    pub(super) fn only(mut self, kind: &str, name: &str) -> Result<(u64, T)> {
+        if self.found.len() > 1 {
+            let ids: Vec<_> = self.found.iter().map(|it| it.0).collect();
+            return Err(Error::usage(format!(
+                "the nodes {ids:?} have the {kind} {name:?}; choose one with --node"
+            )));
+        }
+        self.found.pop().ok_or_else(|| match self.missing {
+            Some(exit) => Error::new(
+                exit,
+                format!("the nodes that answer have no {kind} {name:?}"),
+            ),
+            None => Status::not_found(format!(
+                "there is no {kind} {name:?}; `blixard {kind} ls` lists the names"
+            ))
+            .into(),
+        })
+    }
+}
+
+/// Limits the time of a call that a node answers at once.
+pub(super) async fn promptly<T>(
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let silent = |_| {
+        Status::unavailable(format!(
+            "no answer within {PATIENCE:?}; check that the node runs"
+        ))
+    };
+    timeout(PATIENCE, call).await.map_err(silent)?
+}
+
+pub(super) fn of_node(id: u64, status: Status) -> Error {
+    let exit = if status.code() == Code::Unavailable {
+        Exit::Unreachable
+    } else {
+        Exit::Failed
+    };
+    Error {
+        exit,
+        message: format!("node {id}: {}", status.message()),
+        ..status.into()
+    }
+}
+
+pub(super) fn failure(error: Failure) -> Error {
+    match error.downcast::<Status>() {
+        Ok(status) => (*status).into(),
+        Err(error) => Error::failed(
+            error
+                .to_string()
+                .lines()
+                .map(str::trim)
+                .collect::<Vec<_>>()
+                .join(" "),
+        ),
+    }
+}
+
+const PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_PATIENCE: Duration = Duration::from_millis(50);

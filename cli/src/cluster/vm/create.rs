@@ -1,0 +1,170 @@
+//! `blixard vm create`.
+
+use std::cmp::Reverse;
+
+use blixard_rpc::Status;
+use blixard_services::{
+    image::{ImageFormat, ImageState},
+    vm::{Change, Disk, DiskFormat, KernelBoot, PortForward, VmSpec, Vms as _, VmsClient},
+};
+use clap::Args;
+
+use super::machine::{Machine, Name};
+use crate::{
+    cluster::{
+        format::parse_size,
+        image::describe,
+        nodes::{Nodes, of_node},
+    },
+    error::{Error, Result},
+};
+
+/// Create a machine
+///
+/// Files are in the folder `vm.images` of the node. Without --node, the command chooses the node with the most free memory that has the image.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  blixard vm create web --image debian --memory 2G --port 2222:22 --start\n  blixard vm create tiny --kernel nano.elf"
+)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    name: Name,
+    /// Number of processors
+    #[arg(long, default_value_t = 1)]
+    cpus: u32,
+    /// Size of the memory
+    #[arg(long, value_name = "SIZE", default_value = "512M", value_parser = parse_size)]
+    memory: u64,
+    /// Base image of the first disk; the machine writes to an overlay of its own
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["disk", "kernel"])]
+    image: Option<String>,
+    /// File to use as a disk; it is raw unless its name ends with .qcow2
+    #[arg(long, value_name = "FILE[,raw|qcow2][,ro]", value_parser = parse_disk)]
+    disk: Vec<Disk>,
+    /// Kernel to boot directly
+    #[arg(long, value_name = "FILE")]
+    kernel: Option<String>,
+    /// Initial RAM disk of the kernel
+    #[arg(long, value_name = "FILE", requires = "kernel")]
+    initrd: Option<String>,
+    /// Command line of the kernel
+    #[arg(long, value_name = "TEXT", requires = "kernel")]
+    append: Option<String>,
+    /// Forward a TCP port on the loopback interface of the node to the guest
+    #[arg(long, value_name = "NODE:GUEST", value_parser = parse_port)]
+    port: Vec<PortForward>,
+    /// Start the machine too
+    #[arg(long)]
+    start: bool,
+}
+
+impl Create {
+    pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
+        let (node, base) = self.place(nodes).await?;
+        let spec = VmSpec {
+            cpus: self.cpus,
+            memory_bytes: self.memory,
+            kernel: self.kernel.map(|kernel| KernelBoot {
+                kernel,
+                initrd: self.initrd.unwrap_or_default(),
+                command_line: self.append.unwrap_or_default(),
+            }),
+            disks: base.into_iter().chain(self.disk).collect(),
+            ports: self.port,
+            ..VmSpec::default()
+        };
+        let created = VmsClient::new(nodes.channel(node))
+            .create(self.name.name, spec, Change::default())
+            .await;
+        let machine = Machine::new(nodes, node, created.map_err(|it| of_node(node, it))?.vm);
+        if self.start {
+            machine.start().await
+        } else {
+            machine.print(&machine.vm)
+        }
+    }
+
+    /// Chooses the node, and returns the disk for its base image. A repeated command chooses the node that has the machine.
+    async fn place(&self, nodes: &Nodes) -> Result<(u64, Option<Disk>)> {
+        let owners = self.name.owners(nodes).await?;
+        let unknown = "a node that does not answer may have a machine with this name; choose a node with --node";
+        owners
+            .complete()
+            .map_err(|error| Error::new(error.exit, unknown))?;
+        let offers = nodes.ask(async |channel| {
+            let resources = VmsClient::new(channel.clone()).resources().await?;
+            let free_bytes = resources
+                .memory_bytes
+                .saturating_sub(resources.taken_memory_bytes);
+            let Some(name) = &self.image else {
+                return Ok((free_bytes, None));
+            };
+            let image = describe(channel, name).await?;
+            if image.state != ImageState::Ready {
+                return Err(Status::not_found("the image is not ready"));
+            }
+            let format = if image.format == ImageFormat::Qcow2 {
+                DiskFormat::Qcow2
+            } else {
+                DiskFormat::Raw
+            };
+            Ok((
+                free_bytes,
+                Some(Disk {
+                    base: image.hash,
+                    format,
+                    ..Disk::default()
+                }),
+            ))
+        });
+        let owner = owners.found.first().map(|it| it.0);
+        let offers = offers
+            .await?
+            .found
+            .into_iter()
+            .filter(|it| owner.is_none_or(|owner| owner == it.0));
+        let best = offers.min_by_key(|(_, (free_bytes, _))| Reverse(*free_bytes));
+        best.map(|(node, (_, base))| (node, base)).ok_or_else(|| {
+            Error::failed(match (owner, &self.image) {
+                (Some(node), _) => format!("node {node} has a machine with this name already"),
+                (None, Some(name)) => format!("the image {name:?} is not ready on a selected node; use `blixard image share` or `get`"),
+                (None, None) => "no selected node runs machines; add the section [vm] to its file".to_owned(),
+            })
+        })
+    }
+}
+
+fn parse_disk(text: &str) -> Result<Disk, &'static str> {
+    let mut parts = text.split(',');
+    let image = parts.next().unwrap_or_default().to_owned();
+    let format = if image.ends_with(".qcow2") {
+        DiskFormat::Qcow2
+    } else {
+        DiskFormat::Raw
+    };
+    let mut disk = Disk {
+        image,
+        format,
+        ..Disk::default()
+    };
+    for option in parts {
+        match option.trim() {
+            "raw" => disk.format = DiskFormat::Raw,
+            "qcow2" => disk.format = DiskFormat::Qcow2,
+            "ro" => disk.read_only = true,
+            _ => return Err("the options after the file are raw, qcow2 and ro"),
+        }
+    }
+    Ok(disk)
+}
+
+fn parse_port(text: &str) -> Result<PortForward, &'static str> {
+    let ports = text
+        .split_once(':')
+        .and_then(|(node, guest)| node.parse().ok().zip(guest.parse().ok()));
+    let (node_port, guest_port) = ports.ok_or("expected two ports, such as 2222:22")?;
+    Ok(PortForward {
+        node_port,
+        guest_port,
+    })
+}

@@ -1,0 +1,173 @@
+//! [`Machine`]: finds a machine in the cluster, and waits for the effect of a change.
+
+use blixard_services::vm::{Change, MigrationPhase, Vm, VmEvent, VmState, Vms as _, VmsClient};
+use clap::Args;
+use serde_json::json;
+
+use crate::{
+    cluster::{
+        format::{to_json, word},
+        nodes::{Answers, Nodes, of_node},
+    },
+    error::{Error, Result},
+    output::Output,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Name {
+    /// Name of the machine
+    pub(super) name: String,
+}
+
+impl Name {
+    pub(super) async fn find(&self, nodes: &Nodes) -> Result<Machine> {
+        let (node, vm) = self.owners(nodes).await?.only("vm", &self.name)?;
+        Ok(Machine::new(nodes, node, vm))
+    }
+
+    pub(super) async fn owners(&self, nodes: &Nodes) -> Result<Answers<Vm>> {
+        let mut owners = nodes
+            .ask(async |it| Ok(VmsClient::new(it).get(self.name.clone()).await?.vm))
+            .await?;
+        if owners.found.len() > 1 {
+            owners.found.retain(|(_, vm)| {
+                vm.migration
+                    .as_ref()
+                    .is_none_or(|it| it.phase != MigrationPhase::Receiving)
+            });
+        }
+        Ok(owners)
+    }
+}
+
+pub(super) struct Machine {
+    pub(super) node: u64,
+    /// The state before the command.
+    pub(super) vm: Vm,
+    pub(super) vms: VmsClient,
+    pub(super) output: Output,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Goal {
+    State(VmState),
+    NewProcess,
+    Off,
+    Deleted,
+    Moved,
+}
+
+impl Machine {
+    pub(super) fn new(nodes: &Nodes, node: u64, vm: Vm) -> Self {
+        Self {
+            node,
+            vm,
+            vms: VmsClient::new(nodes.channel(node)),
+            output: nodes.output,
+        }
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.vm.name.clone()
+    }
+
+    pub(super) async fn start(&self) -> Result<()> {
+        let changed = self.vms.start(self.name(), Change::default()).await?.vm;
+        self.wait(changed, Goal::State(VmState::Running)).await
+    }
+
+    /// Follows the machine from the response to a change until it reaches the goal, and prints the result.
+    pub(super) async fn wait(&self, changed: Vm, goal: Goal) -> Result<()> {
+        if self.has_reached(&changed, goal) {
+            return self.print(&changed);
+        }
+        let mut events = self.vms.watch(Some(changed.version)).await?;
+        while let Some(next) = events.next().await {
+            let event = next.map_err(|it| of_node(self.node, it))?.event;
+            let is_reached = match &event {
+                VmEvent::Changed(vm) if vm.uuid == changed.uuid => {
+                    let continues = match goal {
+                        Goal::Deleted => true,
+                        Goal::Moved => vm.state == VmState::Migrating,
+                        _ => {
+                            vm.desired == changed.desired
+                                && !matches!(vm.state, VmState::Failed | VmState::Unspecified)
+                        }
+                    };
+                    let is_reached = self.has_reached(vm, goal);
+                    if continues && !is_reached {
+                        continue;
+                    }
+                    is_reached
+                }
+                VmEvent::Removed(name) if *name == changed.name => goal == Goal::Deleted,
+                VmEvent::Moved(moved) if moved.uuid == changed.uuid => goal == Goal::Moved,
+                _ => continue,
+            };
+            return match is_reached {
+                true => print_event(self.output, self.node, &event),
+                false => Err(Error::failed(describe(self.node, &event))),
+            };
+        }
+        Err(Error::failed(format!(
+            "node {} has stopped; it completes the change when it starts again",
+            self.node
+        )))
+    }
+
+    pub(super) fn print(&self, vm: &Vm) -> Result<()> {
+        print_event(self.output, self.node, &VmEvent::Changed(vm.clone().into()))
+    }
+
+    fn has_reached(&self, vm: &Vm, goal: Goal) -> bool {
+        match goal {
+            Goal::State(state) => vm.state == state,
+            Goal::NewProcess => vm.state == VmState::Running && vm.process != self.vm.process,
+            Goal::Off => matches!(
+                vm.state,
+                VmState::Created | VmState::Stopped | VmState::Failed
+            ),
+            Goal::Deleted | Goal::Moved => false,
+        }
+    }
+}
+
+pub(super) fn print_event(output: Output, node: u64, event: &VmEvent) -> Result<()> {
+    let json = match event {
+        VmEvent::Changed(vm) => to_json(MESSAGE, node, &**vm)?,
+        VmEvent::Removed(name) => json!({ "node": node, "name": name, "deleted": true }),
+        VmEvent::Moved(moved) => {
+            json!({ "node": node, "name": moved.name, "movedTo": moved.node.parse::<u64>().ok() })
+        }
+        VmEvent::Synced | VmEvent::Unknown => return Ok(()),
+    };
+    output.result(&json, [describe(node, event)])
+}
+
+pub(super) fn reason(vm: &Vm) -> String {
+    vm.reason
+        .as_ref()
+        .map(|it| it.message.clone())
+        .unwrap_or_default()
+}
+
+fn describe(node: u64, event: &VmEvent) -> String {
+    match event {
+        VmEvent::Changed(vm) => format!(
+            "{} on node {node}: {}: {}",
+            vm.name,
+            word(vm.state),
+            reason(vm)
+        )
+        .trim_end_matches(": ")
+        .to_owned(),
+        VmEvent::Removed(name) => format!("{name} on node {node}: deleted"),
+        VmEvent::Moved(moved) => format!(
+            "{} on node {node}: moved to node {}",
+            moved.name, moved.node
+        ),
+        VmEvent::Synced | VmEvent::Unknown => String::new(),
+    }
+}
+
+pub(super) const MESSAGE: &str = "vm.v1.Vm";

@@ -1,0 +1,10 @@
+//! `blixard vm`.
+
+mod command;
+mod console;
+mod create;
+mod machine;
+mod snapshot;
+mod view;
+
+pub(crate) use command::Vm;

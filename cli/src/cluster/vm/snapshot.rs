@@ -1,0 +1,93 @@
+//! `blixard vm snapshot`.
+
+use blixard_services::vm::{Change, Vms as _};
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::machine::Name;
+use crate::{
+    cluster::{
+        format::{age, print_list, size},
+        nodes::Nodes,
+    },
+    error::Result,
+};
+
+/// Manage the snapshots of a machine
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:\n  blixard vm snapshot create web before-upgrade")]
+pub(crate) enum Snapshot {
+    /// Save the disks of a machine, and its memory if it runs
+    #[command(after_help = "Examples:\n  blixard vm snapshot create web before-upgrade")]
+    Create(Names),
+    /// Return to a snapshot; all later changes of the disks and the memory are lost
+    #[command(after_help = "Examples:\n  blixard vm snapshot restore web before-upgrade")]
+    Restore(Names),
+    /// Delete a snapshot
+    #[command(after_help = "Examples:\n  blixard vm snapshot rm web before-upgrade")]
+    Rm(Names),
+    /// List snapshots
+    #[command(after_help = "Examples:\n  blixard vm snapshot ls web")]
+    Ls(Name),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Names {
+    #[command(flatten)]
+    name: Name,
+    /// Name of the snapshot
+    snapshot: String,
+}
+
+impl Snapshot {
+    pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
+        let (Self::Create(Names { name, .. })
+        | Self::Restore(Names { name, .. })
+        | Self::Rm(Names { name, .. })
+        | Self::Ls(name)) = &self;
+        let machine = name.find(nodes).await?;
+        let (vms, name, change) = (&machine.vms, machine.name(), Change::default());
+        let (changed, names, [done, unchanged]) = match self {
+            Self::Create(it) => (
+                vms.create_snapshot(name, it.snapshot.clone(), change)
+                    .await?
+                    .changed,
+                it,
+                ["was created", "exists already, and was not changed"],
+            ),
+            Self::Restore(it) => (
+                vms.restore_snapshot(name, it.snapshot.clone(), change)
+                    .await?
+                    .changed,
+                it,
+                ["was restored"; 2],
+            ),
+            Self::Rm(it) => (
+                vms.delete_snapshot(name, it.snapshot.clone(), change)
+                    .await?
+                    .changed,
+                it,
+                ["was deleted", "did not exist"],
+            ),
+            Self::Ls(_) => {
+                let lists = [(machine.node, vms.list_snapshots(name).await?.snapshots)];
+                return print_list(
+                    nodes.output,
+                    "vm.v1.Snapshot",
+                    &lists,
+                    ["NAME", "AGE", "MEMORY"],
+                    |_, it| [it.name.clone(), age(it.created_at), size(it.memory_bytes)],
+                );
+            }
+        };
+        let line = format!(
+            "snapshot {} {}",
+            names.snapshot,
+            if changed { done } else { unchanged }
+        );
+        nodes.output.result(
+            &json!({ "node": machine.node, "name": names.snapshot, "changed": changed }),
+            [line],
+        )
+    }
+}

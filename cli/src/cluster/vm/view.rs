@@ -1,0 +1,133 @@
+//! `blixard vm ls`, `show` and `watch`.
+
+use blixard_services::vm::{Vms as _, VmsClient};
+use futures_util::future::try_join_all;
+
+use super::machine::{MESSAGE, Machine, print_event, reason};
+use crate::{
+    cluster::{
+        format::{age, print_list, size, to_json, word},
+        nodes::{Nodes, of_node},
+    },
+    error::{Error, Exit, Result},
+    output::table,
+};
+
+pub(super) async fn list(nodes: &Nodes) -> Result<()> {
+    let lists = nodes.ask(async |channel| {
+        let (vms, mut all, mut page) = (VmsClient::new(channel), Vec::new(), String::new());
+        loop {
+            let next = vms.list(page).await?;
+            all.extend(next.vms);
+            page = next.next_page;
+            if page.is_empty() {
+                return Ok(all);
+            }
+        }
+    });
+    let lists = lists.await?;
+    let columns = ["NAME", "NODE", "STATE", "SINCE", "CPUS", "MEMORY", "REASON"];
+    print_list(nodes.output, MESSAGE, &lists.found, columns, |node, vm| {
+        [
+            vm.name.clone(),
+            node.to_string(),
+            word(vm.state),
+            age(vm.since),
+            vm.spec.cpus.to_string(),
+            size(vm.spec.memory_bytes),
+            reason(vm),
+        ]
+    })?;
+    lists.complete()
+}
+
+pub(super) fn show(
+    Machine {
+        node, vm, output, ..
+    }: &Machine,
+) -> Result<()> {
+    let mut rows = vec![
+        ("name", vm.name.clone()),
+        ("uuid", vm.uuid.clone()),
+        ("node", node.to_string()),
+        ("state", format!("{} for {}", word(vm.state), age(vm.since))),
+        ("desired", word(vm.desired)),
+        ("reason", reason(vm)),
+        ("cpus", vm.spec.cpus.to_string()),
+        ("memory", size(vm.spec.memory_bytes)),
+    ];
+    if let Some(boot) = vm.spec.kernel.clone() {
+        rows.extend([
+            ("kernel", boot.kernel),
+            ("initrd", boot.initrd),
+            ("append", boot.command_line),
+        ]);
+    }
+    rows.extend(vm.spec.disks.iter().map(|it| {
+        let kind = if it.base.is_empty() { "disk" } else { "image" };
+        (
+            kind,
+            format!(
+                "{}{:.12},{}{}",
+                it.image,
+                it.base,
+                word(it.format),
+                if it.read_only { ",ro" } else { "" }
+            ),
+        )
+    }));
+    rows.extend(
+        vm.spec
+            .ports
+            .iter()
+            .map(|it| ("port", format!("{}:{}", it.node_port, it.guest_port))),
+    );
+    rows.extend(
+        vm.health_checks
+            .first()
+            .map(|_| ("health", word(vm.health))),
+    );
+    rows.extend(
+        vm.recovery
+            .as_ref()
+            .map(|it| ("restarts", format!("{} of {}", vm.recoveries, it.attempts))),
+    );
+    rows.extend(
+        vm.process
+            .as_ref()
+            .map(|it| ("process", it.pid.to_string())),
+    );
+    rows.extend(vm.migration.as_ref().map(|it| {
+        (
+            "migration",
+            format!("{}, with node {}", word(it.phase), it.node),
+        )
+    }));
+    let rows = rows
+        .into_iter()
+        .filter(|it| !it.1.is_empty())
+        .map(|(name, value)| [name.to_owned(), value]);
+    output.result(&to_json(MESSAGE, *node, vm)?, table(rows))
+}
+
+/// Prints events until a node is lost.
+pub(super) async fn watch(nodes: &Nodes) -> Result<()> {
+    let streams = nodes
+        .ask(async |it| VmsClient::new(it).watch(None).await)
+        .await?
+        .found;
+    let printed = streams.into_iter().map(|(node, mut events)| async move {
+        while let Some(next) = events.next().await {
+            print_event(
+                nodes.output,
+                node,
+                &next.map_err(|it| of_node(node, it))?.event,
+            )?;
+        }
+        Err::<(), _>(Error::new(
+            Exit::Unreachable,
+            format!("node {node} has stopped"),
+        ))
+    });
+    try_join_all(printed).await.map(drop)
+}

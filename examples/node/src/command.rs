@@ -1,0 +1,204 @@
+//! [`NodeCommand`]: the commands that the programs `node` and `blixard node` share.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use blixard_services::cluster::{NewToken, PeerRole};
+use clap::{Args, Subcommand, ValueEnum};
+
+use crate::{
+    Failure,
+    backup::{self, Nodes},
+    check, init, join, member, node, recover, restore, status,
+};
+
+/// Commands that create, run and restore nodes.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum NodeCommand {
+    /// Creates the keys and configuration files of a cluster, on this machine or for other hosts
+    #[command(after_help = "Examples:\n  blixard node init demo")]
+    Init(init::Options),
+    /// Runs a node
+    #[command(after_help = "Examples:\n  blixard node run demo/node-1.toml")]
+    Run {
+        /// Configuration file of the node
+        file: PathBuf,
+    },
+    /// Checks a configuration file without starting the node
+    #[command(after_help = "Examples:\n  blixard node check demo/node-1.toml")]
+    Check {
+        /// Configuration file of the node
+        file: PathBuf,
+    },
+    /// Forms the cluster from its nodes; needed once
+    #[command(after_help = "Examples:\n  blixard node begin demo")]
+    Begin {
+        /// Folder that `init` has created
+        folder: PathBuf,
+    },
+    /// Creates a token with which one node or client can join the cluster
+    #[command(after_help = "Examples:\n  blixard node token demo --role operator")]
+    Token(Token),
+    /// Joins a cluster with a token, and writes the files of this node or client
+    #[command(after_help = "Examples:\n  blixard node join TOKEN demo")]
+    Join {
+        /// The line that `node token` has printed
+        token: String,
+        /// New folder for the files
+        folder: PathBuf,
+        /// Host name or IP address at which the other nodes reach this one
+        #[arg(long, value_name = "HOST")]
+        listen: Option<String>,
+        /// UDP port for iroh and TCP port for gRPC of a new node; metrics use the next port
+        #[arg(long)]
+        port: Option<u16>,
+    },
+    /// Creates a backup of a running cluster
+    #[command(after_help = "Examples:\n  blixard node backup demo backup.tar")]
+    Backup {
+        /// Folder that `init` or `join` has created
+        folder: PathBuf,
+        /// New file for the backup
+        archive: PathBuf,
+        /// Nodes whose machines the backup contains: `all`, `none`, or ids such as `1,3`
+        #[arg(long, value_name = "IDS", default_value = "all", value_parser = nodes)]
+        nodes: Nodes,
+        /// Maximum speed in MiB per second; a slower backup delays the clients of the cluster less
+        #[arg(long, value_name = "MIB", default_value_t = backup::DEFAULT_RATE)]
+        max_rate: std::num::NonZeroU32,
+    },
+    /// Checks that a backup is complete and was not changed
+    #[command(after_help = "Examples:\n  blixard node verify backup.tar")]
+    Verify {
+        /// File with the backup
+        archive: PathBuf,
+    },
+    /// Creates the data folder of a node from a backup
+    ///
+    /// The node then is a cluster of its own, to which other nodes can be added with empty data folders.
+    #[command(after_help = "Examples:\n  blixard node restore backup.tar demo/node-1.toml")]
+    Restore {
+        /// File with the backup
+        archive: PathBuf,
+        /// Configuration file of the node
+        file: PathBuf,
+        /// Restores only the machines of the node, which then joins a running cluster
+        #[arg(long)]
+        machines_only: bool,
+    },
+    /// Continues with a single node after a majority of the nodes was lost for ever
+    ///
+    /// The node must be stopped. Without --force, the command only prints what may be lost. Choose the node that has the most entries.
+    #[command(after_help = "Examples:\n  blixard node recover demo/node-1.toml")]
+    Recover {
+        /// Configuration file of the node
+        file: PathBuf,
+        /// Turns the data of this node into a cluster of its own
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl NodeCommand {
+    /// Returns the configuration file if the command runs a node.
+    #[must_use]
+    pub fn served_file(&self) -> Option<&Path> {
+        match self {
+            Self::Run { file } => Some(file),
+            _ => None,
+        }
+    }
+
+    /// Runs the command, and prints its result as text.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the command has failed.
+    pub async fn run(self) -> Result<(), Failure> {
+        match self {
+            Self::Init(options) => init::create(&options),
+            Self::Run { file } => node::run(&file).await,
+            Self::Check { file } => check::run(&file),
+            Self::Begin { folder } => status::begin(&folder).await,
+            Self::Token(token) => member::token(&token.folder, new_token(&token)).await,
+            Self::Join {
+                token,
+                folder,
+                listen,
+                port,
+            } => join::join(&token, &folder, listen.as_deref(), port).await,
+            Self::Backup {
+                folder,
+                archive,
+                nodes,
+                max_rate,
+            } => backup::create(&folder, &archive, &nodes, max_rate).await,
+            Self::Verify { archive } => backup::verify(&archive),
+            Self::Restore {
+                archive,
+                file,
+                machines_only,
+            } => restore::run(&archive, &file, machines_only).await,
+            Self::Recover { file, force } => recover::run(&file, force).await,
+        }
+    }
+}
+
+/// Arguments of `token`.
+#[derive(Args, Debug)]
+pub struct Token {
+    /// Folder that `init` or `join` has created
+    #[arg(default_value = ".")]
+    folder: PathBuf,
+    /// Role of the new peer
+    #[arg(long)]
+    role: Role,
+    /// Time after which the token is rejected, such as 30m or 7d
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = member::duration)]
+    expires: Duration,
+    /// Id of the new node; by default, the cluster chooses one
+    #[arg(long)]
+    id: Option<u64>,
+    /// The new node replaces the lost node with this id
+    #[arg(long, requires = "id")]
+    replace: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Role {
+    Node,
+    Admin,
+    Operator,
+    Viewer,
+}
+
+fn new_token(token: &Token) -> NewToken {
+    NewToken {
+        role: match token.role {
+            Role::Node => PeerRole::Node,
+            Role::Admin => PeerRole::Admin,
+            Role::Operator => PeerRole::Operator,
+            Role::Viewer => PeerRole::Viewer,
+        },
+        valid_for: Some(token.expires),
+        id: token.id,
+        replace: token.replace,
+    }
+}
+
+/// Parses the value of `--nodes`.
+fn nodes(text: &str) -> Result<Nodes, String> {
+    match text {
+        "all" => Ok(Nodes::All),
+        "none" => Ok(Nodes::Some(BTreeSet::new())),
+        ids => {
+            let ids: Result<_, _> = ids.split(',').map(|id| id.trim().parse()).collect();
+            let ids = ids.map_err(|_| "allowed are all, none, or ids such as 1,3".to_owned());
+            ids.map(Nodes::Some)
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The daily tasks of an operator, with real nodes and QEMU.
+
+use blixard_harness::tools::installed;
+use blixard_node::{
+    kv::{Kv as _, KvClient, Operation},
+    status::Admin,
+};
+use blixard_rpc::{Code, Context, Status};
+use serde_json::json;
+
+use crate::user::{Running, User};
+
+async fn cluster(count: u64) -> (User, Vec<Running>) {
+    let (mut user, mut nodes) = (User::new(), Vec::new());
+    assert!(
+        user.ok(&format!("blixard node init demo {count}"))
+            .await
+            .contains("blixard node begin demo")
+    );
+    for id in 1..=count {
+        nodes.push(
+            user.start(
+                "READY",
+                &format!("blixard node run demo/node-{id}.toml 2>{id}.log"),
+            )
+            .await
+            .0,
+        );
+    }
+    user.ok("blixard node begin demo").await;
+    user.fails("blixard vm ls", 2, "BLIXARD_CLUSTER").await;
+    user.set("BLIXARD_CLUSTER", "demo");
+    (user, nodes)
+}
+
+#[tokio::test]
+async fn the_store_works_on_every_member() {
+    let (user, mut nodes) = cluster(3).await;
+    // Two of these values do not fit into a page of keys.
+    user.write("large", "x\n".repeat(1_100_000));
+    for id in 1..=3 {
+        user.ok(&format!(
+            "blixard kv put a/{id} -n {id} <large && blixard kv get a/{id} -n {} | cmp large",
+            id % 3 + 1
+        ))
+        .await;
+    }
+    user.ok(
+        "blixard kv put b -1 && blixard node join $(blixard node token demo --role viewer) viewer",
+    )
+    .await;
+    assert_eq!(
+        user.json("blixard kv ls a/").await,
+        json!(["a/1", "a/2", "a/3"])
+    );
+    assert_eq!(user.json("blixard kv rm a/2").await["changed"], true);
+    assert_eq!(user.json("blixard kv rm a/2").await["changed"], false);
+    assert_eq!(user.ok("blixard kv ls -C viewer").await, "a/1\na/3\nb");
+    user.fails("blixard kv get a/2", 1, "NOT_FOUND").await;
+    user.fails("blixard kv rm b -C viewer", 1, "PERMISSION_DENIED")
+        .await;
+    user.fails("blixard kv put b 1 -C viewer", 1, "PERMISSION_DENIED")
+        .await;
+
+    let admin = Admin::of(&user.path("demo")).await.unwrap();
+    let (kv, cx) = (
+        KvClient::new(admin.channels[&2].clone()),
+        Context::with_deadline(std::time::Duration::from_secs(30)),
+    );
+    let reserved = || "\0blixard/roles".to_owned();
+    for status in [
+        kv.get(&cx, reserved()).await.unwrap_err(),
+        kv.put(&cx, reserved(), String::new()).await.unwrap_err(),
+        kv.remove(&cx, reserved()).await.unwrap_err(),
+        Status::from(
+            kv.forward(Operation::Get { key: "b".into() })
+                .await
+                .unwrap_err(),
+        ),
+    ] {
+        assert_eq!(status.code(), Code::PermissionDenied, "{status}");
+    }
+
+    user.json("blixard member lead 3").await;
+    nodes[2].child.kill().await.unwrap();
+    assert_eq!(user.ok("blixard kv get b").await, "-1");
+    let (code, table, errors) = user.run("blixard node status").await;
+    assert!(
+        code == 3 && table.lines().count() == 3 && errors.contains("node 3"),
+        "{code} {table} {errors}"
+    );
+    user.ok("blixard member rm 3").await;
+    assert_eq!(
+        user.json("blixard member ls").await["members"]
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
+    assert_eq!(user.json("blixard node status").await[1]["node"], 2);
+}
+
+#[tokio::test]
+async fn the_commands_in_the_manual_operate_a_machine() {
+    if !installed("qemu-system-x86_64") {
+        return;
+    }
+    let (user, _nodes) = cluster(2).await;
+    user.write(
+        "demo/images/nano.elf",
+        include_bytes!("../../services/guest/nano.elf"),
+    );
+    user.write("demo/images/disk.raw", vec![1; 1 << 20]);
+    user.write("terminal.py", include_str!("terminal.py"));
+    let manual = include_str!("../../docs/OPERATING.md");
+    let steps = manual
+        .split("```console")
+        .skip(1)
+        .flat_map(|block| block.split("```").next().unwrap().split("\n$ ").skip(1));
+    for step in steps {
+        let (command, expected) = step.split_once('\n').unwrap_or((step, ""));
+        let printed = user
+            .ok(&command.replace("blixard vm console web", "python3 terminal.py"))
+            .await;
+        assert!(
+            printed.starts_with(expected.trim_end()),
+            "{command}: {printed}"
+        );
+    }
+
+    assert_eq!(user.json("blixard vm ls").await[0]["node"], 2);
+    assert!(
+        user.ok("blixard vm ls")
+            .await
+            .contains("web   2     stopped")
+    );
+    assert_eq!(
+        user.json("blixard vm snapshot ls web").await[0]["name"],
+        "fresh"
+    );
+    let mut watch = user.spawn("blixard vm watch");
+    assert!(watch.line().await.starts_with("web on node 2: stopped"));
+    let first = user.json("blixard vm start web").await;
+    assert!(watch.line().await.starts_with("web on node 2: st"));
+    assert_eq!(
+        user.json("blixard vm pause web").await["state"],
+        "VM_STATE_PAUSED"
+    );
+    assert_eq!(
+        user.json("blixard vm resume web").await["process"],
+        first["process"]
+    );
+    assert_ne!(
+        user.json("blixard vm restart web --force").await["process"],
+        first["process"]
+    );
+    user.write("demo/images/broken.elf", "not a kernel");
+    user.ok("blixard vm create web --kernel nano.elf -n 1")
+        .await;
+    for (command, exit, part) in [
+        ("vm show web", 2, "choose one with --node"),
+        ("vm show wbe", 1, "blixard vm ls"),
+        ("vm ls -n 9", 2, "no node 9"),
+        ("vm delete web -n 2", 1, "FAILED_PRECONDITION"),
+        ("vm console web -n 1", 1, "blixard vm start"),
+        ("vm move web 1 -n 2", 1, "web"),
+        ("vm create ../x --kernel nano.elf", 1, "INVALID_ARGUMENT"),
+        ("vm create x --kernel nano.elf --memory 0M", 1, "memory"),
+        ("vm create x --image missing", 1, "blixard image share"),
+        ("vm create x --kernel broken.elf --start", 1, "failed"),
+        ("image rm base -n 2", 1, "FAILED_PRECONDITION"),
+    ] {
+        user.fails(&format!("blixard {command}"), exit, part).await;
+    }
+    user.ok("blixard vm delete web -n 2 --force && blixard image rm base -n 2")
+        .await;
+    assert_eq!(
+        user.json("blixard image ls")
+            .await
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+}

@@ -1,0 +1,24 @@
+"""Uses the console of the machine `web` through a pseudo-terminal."""
+
+import os
+import subprocess
+import termios
+
+ours, theirs = os.openpty()
+before = termios.tcgetattr(theirs)
+console = subprocess.Popen(["blixard", "vm", "console", "web"], stdin=theirs, stdout=theirs, stderr=theirs)
+
+
+def expect(text):
+    seen = b""
+    while text not in seen:
+        seen += os.read(ours, 1)
+
+
+expect(b"READY")
+assert not termios.tcgetattr(theirs)[3] & (termios.ECHO | termios.ICANON | termios.ISIG)
+os.write(ours, b"p")
+expect(b"PONG")
+os.write(ours, b"\x1d")
+assert console.wait() == 0
+assert termios.tcgetattr(theirs) == before
