@@ -34,7 +34,12 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     errors::{ClientWriteError, RaftError},
 };
-use tokio::{net::TcpListener, task::JoinSet};
+use tokio::{
+    net::TcpListener,
+    sync::{Semaphore, SemaphorePermit},
+    task::JoinSet,
+    time::timeout,
+};
 
 use crate::{
     api::{ClassStatus, Found, KvError, Node, NodeServer, NodeStatus, PeerStatus},
@@ -171,6 +176,8 @@ pub struct Replica {
     membership: ClusterMembership,
     /// Information about the members, in the form of [`MemberInfo`].
     addresses: BTreeMap<u64, String>,
+    /// Each read and write holds a permit while it uses the engine. [`retire`](Self::retire) takes all permits.
+    calls: Semaphore,
     /// Ends when the replica is dropped.
     _maintenance: JoinSet<()>,
 }
@@ -239,6 +246,7 @@ impl Replica {
             folder,
             membership,
             addresses,
+            calls: Semaphore::new(ALL_CALLS as usize),
             _maintenance: maintenance,
         })
     }
@@ -297,13 +305,44 @@ impl Replica {
         self.reader.view().map_err(failed)
     }
 
+    /// Prepares a planned stop of the engine: transfers the leadership, and waits for the reads and writes in flight. Later calls are
+    /// referred to the leader. Takes at most one second.
+    pub async fn retire(&self) {
+        let stepped_down = timeout(STEP_DOWN_PATIENCE, self.membership.step_down()).await;
+        let late = |_| Status::deadline_exceeded("no other voter has taken over in time");
+        match stepped_down.map_err(late).flatten() {
+            Ok(None) => {}
+            Ok(Some(member)) => tracing::info!(member, "the leadership was transferred"),
+            Err(error) => tracing::warn!(%error, "the leadership was not transferred"),
+        }
+        // While this call waits, it holds all free permits, so that no new call gets one.
+        let _all = timeout(CALL_PATIENCE, self.calls.acquire_many(ALL_CALLS)).await;
+        self.calls.close();
+    }
+
+    /// Returns whether [`retire`](Self::retire) has completed.
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.calls.is_closed()
+    }
+
+    fn begin_call(&self) -> Result<SemaphorePermit<'_>, KvError> {
+        self.calls.try_acquire().map_err(|_| {
+            let leader = self.raft.metrics().borrow_watched().current_leader;
+            KvError::NotLeader {
+                leader: leader.filter(|id| *id != self.transport.id()),
+            }
+        })
+    }
+
     /// Returns the index of the entry, and whether the key existed.
     async fn write(&self, command: Command) -> Result<(u64, bool), KvError> {
         if let Some(reason) = self.log.blocked() {
             return Err(KvError::Other(Status::resource_exhausted(reason)));
         }
+        let _call = self.begin_call()?;
         match self.raft.client_write(command).await {
-            Ok(done) => Ok((done.log_id.index, done.data == Some(true))),
+            Ok(done) => Ok((done.log_id.index, done.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
                 Err(KvError::NotLeader {
                     leader: to.leader_id,
@@ -316,6 +355,7 @@ impl Replica {
     }
 
     async fn confirm(&self) -> Result<(), KvError> {
+        let _call = self.begin_call()?;
         // A majority confirms that this node is still the leader, so its local copy is up to date.
         self.raft
             .ensure_linearizable(ReadPolicy::ReadIndex)
@@ -467,6 +507,12 @@ fn failed(error: impl fmt::Display) -> KvError {
 
 /// Maximum size of a key and its value together. The rest of a command contains their lengths.
 const MAX_VALUE_BYTES: usize = MAX_COMMAND_BYTES - 16;
+
+/// More permits than calls can be in flight.
+const ALL_CALLS: u32 = 1 << 28;
+const STEP_DOWN_PATIENCE: Duration = Duration::from_millis(750);
+/// Time for the reads and writes in flight before the engine stops.
+const CALL_PATIENCE: Duration = Duration::from_millis(250);
 
 const CLUSTER: &str = "example";
 /// Interval between reports of the engine's condition.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use blixard_rpc::{Code, Result, Status, status::OneLine};
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use openraft::{
     BasicNode, ChangeMembers, Instant as _, Raft, RaftMetrics, RaftTypeConfig, ServerState,
     async_runtime::watch::WatchReceiver,
@@ -268,6 +268,37 @@ where
                 "member {id} has not become the leader within {PATIENCE:?}: see its log, and repeat the transfer"
             ))
         })
+    }
+
+    /// Transfers the leadership before a planned stop, so that the cluster needs no election timeout. The next leader is the voter that
+    /// answers first. Returns its id, or `None` if this member does not lead or is the only voter.
+    ///
+    /// # Errors
+    /// Returns `UNAVAILABLE` if no other voter answers, and the errors of [`transfer`](Self::transfer).
+    pub async fn step_down(&self) -> Result<Option<MemberId>> {
+        let Ok(metrics) = self.leading() else {
+            return Ok(None);
+        };
+        let others = voters(&metrics).into_iter().filter(|id| *id != metrics.id);
+        let mut answers: FuturesUnordered<_> = others
+            .map(|id| async move { (id, self.inquire(id).await) })
+            .collect();
+        if answers.is_empty() {
+            return Ok(None);
+        }
+        // A voter that is far behind would delay all writes until it has caught up.
+        let is_close = |last: Option<LogIdOf<C>>| {
+            let last = last.map_or(0, |it| it.index());
+            last + MAX_SUCCESSOR_LAG_ENTRIES >= metrics.last_log_index.unwrap_or(0)
+        };
+        while let Some((id, answer)) = answers.next().await {
+            if answer.is_ok_and(|it| is_close(it.message.last_log_id)) {
+                return self.transfer(id).await.map(|()| Some(id));
+            }
+        }
+        Err(Status::unavailable(
+            "no other voter answers and has nearly the whole log",
+        ))
     }
 
     /// Waits until no other change is in progress.
@@ -628,6 +659,8 @@ const FORM_PATIENCE: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(100);
 /// Maximum number of entries that a new voter may lack. They are sent within milliseconds.
 const LAG: u64 = 1000;
+/// Number of log entries that a voter may lack and still follow a leader that steps down.
+const MAX_SUCCESSOR_LAG_ENTRIES: u64 = 1000;
 
 #[cfg(test)]
 mod tests;
