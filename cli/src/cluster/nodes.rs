@@ -1,8 +1,8 @@
 //! [`Nodes`]: the nodes to which a command applies.
 
-use std::{collections::BTreeMap, env, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf, time::Duration};
 
-use blixard_node::{Failure, status::Admin};
+use blixard_node::{Failure, command::default_folder, status::Admin};
 use blixard_rpc::{Channel, Code, Status, runner::Prefer};
 use clap::Args;
 use futures_util::future::join_all;
@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct ClusterArgs {
-    /// Folder that `blixard node init` or `join` has created [default: $BLIXARD_CLUSTER, or the current folder]
+    /// Folder that `blixard node init` or `join` has created [default: $BLIXARD_CLUSTER, the current folder, or /etc/blixard/admin]
     #[arg(
         short = 'C',
         long,
@@ -29,11 +29,13 @@ pub(crate) struct ClusterArgs {
 
 impl ClusterArgs {
     pub(super) fn folder(self) -> Result<PathBuf> {
-        let folder = self.cluster.unwrap_or_else(|| {
-            env::var_os("BLIXARD_CLUSTER").map_or_else(|| ".".into(), PathBuf::from)
-        });
+        let folder = self.cluster.unwrap_or_else(default_folder);
         match folder.join("members").metadata() {
             Ok(_) => Ok(folder),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                let cause = format!("{error}; run the command with sudo");
+                Err(Error::file("read", &folder.join("members"), cause))
+            }
             Err(error) => {
                 let cause = format!(
                     "{error}; name the folder of `blixard node init` or `join` with --cluster or BLIXARD_CLUSTER"

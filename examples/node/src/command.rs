@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    env,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -12,7 +13,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use crate::{
     Failure,
     backup::{self, Nodes},
-    check, init, join, member, node, recover, restore, status,
+    check, init, install, join, member, node, recover, restore, status,
 };
 
 /// Commands that create, run and restore nodes.
@@ -22,6 +23,13 @@ pub enum NodeCommand {
     /// Creates the keys and configuration files of a cluster, on this machine or for other hosts
     #[command(after_help = "Examples:\n  blixard node init demo")]
     Init(init::Options),
+    /// Sets up the service of the Debian package on this host, and starts it
+    ///
+    /// The node forms a new cluster, or joins one with a token. Its configuration is /etc/blixard/node.toml.
+    #[command(
+        after_help = "Examples:\n  sudo blixard node install\n  sudo blixard node install --listen 192.0.2.1\n  sudo blixard node install --join TOKEN"
+    )]
+    Install(install::Options),
     /// Runs a node
     #[command(after_help = "Examples:\n  blixard node run demo/node-1.toml")]
     Run {
@@ -121,6 +129,7 @@ impl NodeCommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
             Self::Init(options) => init::create(&options),
+            Self::Install(options) => install::run(&options).await,
             Self::Run { file } => node::run(&file).await,
             Self::Check { file } => check::run(&file),
             Self::Begin { folder } => status::begin(&folder).await,
@@ -148,11 +157,23 @@ impl NodeCommand {
     }
 }
 
+/// Returns the folder that commands use if the user names none: `BLIXARD_CLUSTER`, the current folder if it lists members, or the folder of
+/// `node install`.
+#[must_use]
+pub fn default_folder() -> PathBuf {
+    let is_installed = || !Path::new("members").exists() && Path::new(install::CONFIG).exists();
+    match env::var_os("BLIXARD_CLUSTER") {
+        Some(folder) => folder.into(),
+        None if is_installed() => install::ADMIN.into(),
+        None => ".".into(),
+    }
+}
+
 /// Arguments of `token`.
 #[derive(Args, Debug)]
 pub struct Token {
     /// Folder that `init` or `join` has created
-    #[arg(default_value = ".")]
+    #[arg(default_value_os_t = default_folder())]
     folder: PathBuf,
     /// Role of the new peer
     #[arg(long)]

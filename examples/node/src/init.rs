@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
     fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _},
     path::{Path, PathBuf},
     str::FromStr,
     time::Duration,
@@ -20,6 +20,7 @@ use clap::Args;
 use crate::{
     authority::{self, Authority, CLIENT_VALIDITY, NODE_VALIDITY},
     certificates,
+    program::program,
     template::{MemberText, Paths, Template},
 };
 
@@ -147,51 +148,87 @@ pub fn create(options: &Options) -> Result<(), Failure> {
         on_this_machine(count)?
     };
     create_folder(&shared)?;
-    let authority = Authority::create(&shared, &options.cluster)?;
-    let own = |id: u64| {
-        folder.join(if on_hosts {
-            format!("node-{id}")
-        } else {
-            id.to_string()
-        })
-    };
+    let absolute = folder.canonicalize()?;
+    let nodes = write(&options.cluster, &shared, places, |id| {
+        if on_hosts {
+            return Home::of_its_own(folder.join(format!("node-{id}")), Path::new(""));
+        }
+        let keys = absolute.join(id.to_string());
+        Home {
+            file: absolute.join(format!("node-{id}.toml")),
+            paths: Paths::new(&absolute, &keys),
+            folder: absolute.clone(),
+            keys,
+        }
+    })?;
+    explain(folder, on_hosts, &nodes);
+    Ok(())
+}
+
+/// Creates a cluster whose only node runs on this host, with its files in the absolute path `home`. Returns the configuration file.
+pub(crate) fn create_first(
+    cluster: &str,
+    admin: &Path,
+    home: &Path,
+    host: &str,
+    port: u16,
+) -> Result<PathBuf, Failure> {
+    let not_a_host = || format!("--listen {host}: this is no name or IP address of this host");
+    // Other nodes join over iroh, which needs an IP address.
+    let address = (host, port)
+        .to_socket_addrs()
+        .ok()
+        .and_then(|mut it| it.next());
+    let address = address.filter(|_| is_host(host)).ok_or_else(not_a_host)?;
+    let mut names = vec![host.to_owned(), address.ip().to_string()];
+    names.dedup();
+    let places = on_other_hosts(&[Host { id: 1, names }], port)?;
+    create_folder(admin)?;
+    let home = |_| Home::of_its_own(home.to_owned(), home);
+    write(cluster, admin, places, home)?;
+    Ok(home(1).file)
+}
+
+/// Writes the files of the nodes, and those of the administrator to the folder `admin`.
+fn write(
+    cluster: &str,
+    admin: &Path,
+    places: Vec<Place>,
+    home: impl Fn(u64) -> Home,
+) -> Result<Vec<(Place, EndpointId)>, Failure> {
+    let authority = Authority::create(admin, cluster)?;
     let mut nodes = Vec::new();
     for place in places {
         let names = [&[format!("node-{}", place.id)], &place.names[..]].concat();
-        let key = certificates::create(&own(place.id), &names, &authority, NODE_VALIDITY)?;
+        let key = certificates::create(&home(place.id).keys, &names, &authority, NODE_VALIDITY)?;
         nodes.push((place, key));
     }
     let client = ["client".to_owned()];
-    let admin = certificates::create(&shared.join("client"), &client, &authority, CLIENT_VALIDITY)?;
-    let (access, members) = (access(admin, &nodes)?, members(&nodes));
+    let client = certificates::create(&admin.join("client"), &client, &authority, CLIENT_VALIDITY)?;
+    let (access, members) = (access(client, &nodes)?, members(&nodes));
     for (place, _) in &nodes {
-        let (folder, file) = if on_hosts {
-            let own = own(place.id);
+        let home = home(place.id);
+        if home.folder == home.keys {
             for name in [authority::CERTIFICATE_FILE, authority::KEY_FILE] {
-                write_private(&own.join(name), &fs::read_to_string(shared.join(name))?)?;
+                write_private(
+                    &home.folder.join(name),
+                    &fs::read_to_string(admin.join(name))?,
+                )?;
             }
-            (own, "node.toml".to_owned())
-        } else {
-            (folder.canonicalize()?, format!("node-{}.toml", place.id))
-        };
-        create_folder(&folder.join("images"))?;
-        write_private(&folder.join("peers.toml"), &access)?;
-        let paths = if on_hosts {
-            Paths::new(Path::new(""), Path::new(""))
-        } else {
-            Paths::new(&folder, &folder.join(place.id.to_string()))
-        };
+        }
+        create_folder(&home.folder.join("images"))?;
+        write_private(&home.folder.join("peers.toml"), &access)?;
         let template = Template {
             id: place.id,
-            cluster: &options.cluster,
+            cluster,
             listen: place.listen,
-            paths,
+            paths: home.paths,
             carry: "grpc",
             raft_carry: "grpc",
             election_timeout: Some(ELECTION_TIMEOUT),
             members: &members,
         };
-        write_private(&folder.join(file), &template.text()?)?;
+        write_private(&home.file, &template.text()?)?;
     }
     // Written last, because this file shows that the cluster is complete.
     let urls = nodes
@@ -204,9 +241,31 @@ pub fn create(options: &Options) -> Result<(), Failure> {
         iroh: place.iroh.unwrap_or(UNKNOWN),
         grpc: place.grpc,
     });
-    Layout::write(&shared, &public.collect::<Vec<_>>(), &urls)?;
-    explain(folder, on_hosts, &nodes);
-    Ok(())
+    Layout::write(admin, &public.collect::<Vec<_>>(), &urls)?;
+    Ok(nodes)
+}
+
+/// Locations of the files of a node.
+struct Home {
+    /// Folder with the authority, the roles and the images. Nodes on one machine share it.
+    folder: PathBuf,
+    /// Folder with the keys and the data.
+    keys: PathBuf,
+    /// Configuration file.
+    file: PathBuf,
+    paths: Paths,
+}
+
+impl Home {
+    /// Returns a folder with all files of one node. The configuration file refers to the folder as `named`.
+    fn of_its_own(folder: PathBuf, named: &Path) -> Self {
+        Self {
+            file: folder.join("node.toml"),
+            keys: folder.clone(),
+            folder,
+            paths: Paths::new(named, named),
+        }
+    }
 }
 
 /// Addresses of a node.
@@ -317,8 +376,7 @@ fn members(nodes: &Nodes) -> Vec<MemberText> {
 
 fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
     let (count, folder) = (nodes.len(), folder.display());
-    let is_blixard = std::env::current_exe().is_ok_and(|it| it.ends_with("blixard"));
-    let program = if is_blixard { "blixard node" } else { "node" };
+    let program = program();
     println!("made {count} nodes in {folder}");
     if !on_hosts {
         for (node, _) in nodes {

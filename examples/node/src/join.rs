@@ -25,6 +25,7 @@ use crate::{
     authority::{CERTIFICATE_FILE, KEY_FILE},
     enter, files,
     init::PORT,
+    program::program,
     token::{Token, hex},
 };
 
@@ -43,6 +44,28 @@ pub async fn join(
     listen: Option<&str>,
     port: Option<u16>,
 ) -> Result<(), Failure> {
+    let (cluster, node) = enrol(token, folder, listen, port).await?;
+    let (program, folder) = (program(), folder.canonicalize()?);
+    match node {
+        Some((id, file)) => println!(
+            "joined the cluster {cluster:?} as node {id}; to start it and make it a member:\n  {program} run {}",
+            file.display()
+        ),
+        None => println!(
+            "joined the cluster {cluster:?}; at any time:\n  {program} status {}",
+            folder.display()
+        ),
+    }
+    Ok(())
+}
+
+/// Joins like [`join`]. Returns the name of the cluster, and for a node its id and its configuration file.
+pub(crate) async fn enrol(
+    token: &str,
+    folder: &Path,
+    listen: Option<&str>,
+    port: Option<u16>,
+) -> Result<(String, Option<(u64, PathBuf)>), Failure> {
     let token: Token = token.parse()?;
     create_folder(folder)?;
     let folder = folder.canonicalize()?;
@@ -62,12 +85,7 @@ pub async fn join(
     let Some(id) = admitted.id else {
         files::write_members(&folder, &admitted.members)?;
         fs::rename(&keys.folder, folder.join("client"))?;
-        println!(
-            "joined the cluster {:?}; at any time:\n  node status {1}\n  node member ls {1}",
-            admitted.cluster,
-            folder.display()
-        );
-        return Ok(());
+        return Ok((admitted.cluster, None));
     };
     let own = folder.join(id.to_string());
     let authority_key = admitted.node.as_ref().map(|it| it.authority_key.as_str());
@@ -81,12 +99,7 @@ pub async fn join(
     let file = files::write_node(&folder, &own, &admitted, &node)?;
     enter::prepare(&keys.folder.join("data"))?;
     fs::rename(&keys.folder, own)?;
-    println!(
-        "joined the cluster {:?} as node {id}; to start it and make it a member:\n  node run {}",
-        admitted.cluster,
-        file.display()
-    );
-    Ok(())
+    Ok((admitted.cluster, Some((id, file))))
 }
 
 /// Asks the members in the token, one after another, to admit the peer.

@@ -96,6 +96,9 @@ impl KvHost {
             };
             // An operation is repeated only if it was certainly not applied.
             let reason = match result {
+                Err(KvError::NotLeader { leader: None }) if self.replica.is_retired() => {
+                    return Err(Status::unavailable("this node stops: call another member"));
+                }
                 Err(KvError::NotLeader { .. }) => {
                     "a majority of the members must run and reach each other".to_owned()
                 }

@@ -9,7 +9,7 @@ use blixard_services::cluster::{
     NewMember, NewToken, PeerRole,
 };
 
-use crate::{files, quoted::quoted, status::Admin};
+use crate::{files, program::program, quoted::quoted, status::Admin};
 
 /// Returns the members and the clients that have joined, as a table or as JSON.
 ///
@@ -117,14 +117,15 @@ pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
     let created = admin.cluster().await?.create_token(token).await?;
     println!("{}", created.token);
     eprintln!(
-        "\nThe token is a secret and works once. On the new machine:\n  node join TOKEN FOLDER"
+        "\nThe token is a secret and works once. {}",
+        next_step("TOKEN")
     );
     admin.close().await;
     Ok(())
 }
 
 fn next_step(token: &str) -> String {
-    format!("On the new machine:\n  node join {token} FOLDER")
+    format!("On the new machine:\n  {} join {token} FOLDER", program())
 }
 
 /// Changes the cluster, and updates the list of members in the folder.

@@ -55,6 +55,7 @@ use crate::{
     page::Site,
     probes,
     store::ClientStore,
+    systemd::Systemd,
 };
 
 /// Runs a node until it receives SIGTERM or SIGINT. On SIGHUP, the node reloads the transports of its services, the
@@ -71,6 +72,7 @@ pub async fn run(file: &Path) -> Result<(), Failure> {
     let mut end = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     println!("{READY}");
+    let systemd = Systemd::ready();
     loop {
         tokio::select! {
             // The node logs the outcome.
@@ -79,6 +81,7 @@ pub async fn run(file: &Path) -> Result<(), Failure> {
             _ = interrupt.recv() => break,
         }
     }
+    systemd.stopping();
     node.shut_down().await;
     Ok(())
 }
@@ -99,6 +102,7 @@ pub struct Node {
     /// The configuration at the start, and after the last reload.
     files: (ConfigFile, Mutex<ConfigFile>),
     raft: Members,
+    replica: Arc<Replica>,
     _renewal: Option<Renewal>,
     /// Tasks that end with the node.
     tasks: JoinSet<()>,
@@ -253,7 +257,7 @@ impl Node {
                 replica: Arc::clone(&replica),
                 directory: directory.clone(),
             }))
-            .add(NodeServer::new(ClientStore(replica)))
+            .add(NodeServer::new(ClientStore(Arc::clone(&replica))))
             .layer(gate.clone())
             .layer(carried)
             .layer(Measure::server(&calls));
@@ -311,6 +315,7 @@ impl Node {
             events,
             files: (loaded.clone(), Mutex::new(loaded)),
             raft,
+            replica,
             _renewal: renewal,
             tasks,
             _watched: watched,
@@ -390,12 +395,13 @@ impl Node {
         *last = loaded;
     }
 
-    /// Stops the node: refuses new calls, waits for calls in flight, and releases the machines, which keep running.
+    /// Stops the node: transfers the leadership, refuses new calls, waits for calls in flight, and releases the machines, which keep running.
     pub async fn shut_down(mut self) {
         self.tasks.abort_all();
         self.events
             .record("stop", false, "the node stops; its machines keep running");
         self.components.shutdown();
+        self.replica.retire().await;
         // Stop the engine first. This ends the streams of other members, which would otherwise delay the shutdown.
         self.raft.shut_down().await;
         self.running.shutdown(self.grace).await;
@@ -406,7 +412,7 @@ impl Node {
             images.close().await;
         }
         if let Some(endpoint) = self.endpoint {
-            endpoint.close().await;
+            let _ = tokio::time::timeout(CLOSE_PATIENCE, endpoint.close()).await;
         }
     }
 }
@@ -572,5 +578,7 @@ const IMAGES: &str = "blixard.image.v1.ImageService";
 const MACHINES: &str = "blixard.vm.v1.VmService";
 /// Method that a node calls to send a machine. The receiving node needs the role that the method requires as well.
 const RECEIVE: &str = "/blixard.vm.v1.VmService/Receive";
+/// Time for peers to confirm that their connections over iroh are closed. iroh would wait for seconds if a peer is down.
+const CLOSE_PATIENCE: Duration = Duration::from_millis(200);
 /// Interval between checks for a leader.
 const PAUSE: Duration = Duration::from_millis(200);

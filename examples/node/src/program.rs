@@ -1,0 +1,10 @@
+//! The name of this program in hints.
+
+/// Returns the words before a command: `blixard node`, or `node` in the example.
+pub(crate) fn program() -> &'static str {
+    if std::env::current_exe().is_ok_and(|it| it.ends_with("blixard")) {
+        "blixard node"
+    } else {
+        "node"
+    }
+}
