@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
-    CallOptions, Code, Result, Router, Status, Streaming, iroh_service,
+    CallOptions, Code, Dispatch as _, Result, Router, Status, Streaming,
+    call::{Body, Request},
+    iroh_service,
     link::Limits,
     transport::iroh::{AcceptConfig, IrohConnection, IrohConnector, IrohServer},
 };
@@ -76,6 +78,30 @@ async fn a_call_that_waits_for_the_call_limit_names_it_at_its_deadline() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_raised_call_limit_applies_to_streams_that_are_called_by_path() {
+    let config = AcceptConfig {
+        connection: Limits {
+            max_calls: 1500,
+            ..Limits::default()
+        },
+        ..AcceptConfig::default()
+    };
+    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let connection = dial(&server).await;
+    connection.hello().await.unwrap();
+    let mut open = Vec::new();
+    for _ in 0..1100 {
+        // One number after 600,000 ms.
+        let message = Bytes::from_static(&[0x08, 1, 0x10, 0xc0, 0xcf, 0x24]);
+        let request = Request::by_path("/network.v1.Lasting/Count", Body::one(message));
+        open.push(soon(connection.dispatch(request)).await.unwrap());
+    }
+    let large = Bytes::from(vec![7; 100_000]);
+    let client = LastingClient::new(connection);
+    assert_eq!(soon(client.echo(large.clone(), 0)).await.unwrap(), large);
 }
 
 async fn call_refused_connection(connection: IrohConnection) -> Status {

@@ -10,7 +10,10 @@ mod telemetry;
 
 use std::time::Duration;
 
-use blixard_rpc::{Context, Result, Streaming, iroh_service, serve, setup::Serve};
+use blixard_rpc::{
+    Context, Result, Streaming, connect, iroh_service, reflection::ReflectionClient, serve,
+    setup::Serve, transport::grpc::GrpcServer,
+};
 
 #[iroh_service(package = "setup.v1")]
 trait Mirror {
@@ -44,4 +47,21 @@ async fn caller(channel: blixard_rpc::Channel) -> String {
         .caller(&Context::background())
         .await
         .unwrap()
+}
+
+#[tokio::test]
+async fn the_reflection_of_tonic_takes_the_place_of_the_default() {
+    let reflection = tonic_reflection::server::Builder::configure()
+        .build_v1()
+        .unwrap();
+    let server = on_loopback().grpc_with("127.0.0.1:0", |router| {
+        GrpcServer::new(router).add_service(reflection)
+    });
+    let server = server.spawn().await.unwrap();
+    let url = format!("http://{}", server.grpc_addr().unwrap());
+    let mut reflection = ReflectionClient::new(connect(url).await.unwrap());
+    assert_eq!(
+        reflection.services().await.unwrap(),
+        ["grpc.reflection.v1.ServerReflection"]
+    );
 }

@@ -35,6 +35,11 @@ pub trait Link: Clone + Send + Sync + 'static {
     /// Sets the connection's receive window so that `streams` streams can be full and unread without blocking the other streams.
     fn make_room(&self, streams: usize);
 
+    /// Lets the peer have `streams` one-way streams open. Links without such a limit ignore the call.
+    fn allow_uni_streams(&self, streams: u32) {
+        let _ = streams;
+    }
+
     /// Closes the connection immediately. Data that was not delivered is lost.
     fn close(&self, code: CloseCode, reason: &str);
 

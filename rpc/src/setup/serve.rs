@@ -23,7 +23,7 @@ use crate::{
     middleware::{Next, from_fn},
     pool::Pool,
     server::Router,
-    status::{Result, Status},
+    status::{OneLine, Result, Status},
     transport::{
         Memory,
         iroh::{
@@ -154,7 +154,9 @@ impl Serve {
             match self.router.clone().reflection() {
                 Ok(router) => self.router = router,
                 // Generated clients can call the services nevertheless.
-                Err(error) => tracing::warn!(%error, "serving without reflection"),
+                Err(error) => {
+                    tracing::warn!(error = %OneLine(&error), "serving without reflection")
+                }
             }
         }
         let key = self.identity.key()?;

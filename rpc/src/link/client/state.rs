@@ -141,6 +141,8 @@ impl<L: Link> State<L> {
             .is_ok()
         {
             self.places.set_limit(max_calls);
+            // Each call on a lane may be answered on a stream, which lasts long if the method was called by its path and streams.
+            self.link.allow_uni_streams(hello.max_calls);
             self.on_hello.send_replace(true);
         }
     }

@@ -31,6 +31,9 @@ use crate::{
 /// Time for which the endpoint of a closed connection is kept alive, so that the close frame is sent.
 const CLOSE_LINGER: Duration = Duration::from_millis(500);
 
+/// Maximum number of streams that a server may open. The limit is needed because QUIC reserves memory for each permitted stream.
+const MAX_UNI_STREAMS: u32 = 16_384;
+
 /// QUIC connection of an iroh endpoint.
 #[derive(Clone, Debug)]
 pub struct IrohLink {
@@ -113,6 +116,12 @@ impl Link for IrohLink {
             .saturating_mul(STREAM_WINDOW_BYTES)
             .saturating_add(CONNECTION_WINDOW_BYTES);
         self.connection.set_receive_window(VarInt::from_u32(window));
+    }
+
+    fn allow_uni_streams(&self, streams: u32) {
+        let streams = streams.clamp(DEFAULT_MAX_CALLS, MAX_UNI_STREAMS);
+        self.connection
+            .set_max_concurrent_uni_streams(VarInt::from_u32(streams));
     }
 
     fn close(&self, code: CloseCode, reason: &str) {

@@ -120,3 +120,42 @@ const MAX_COPIED_BYTES: usize = 20 * 1024;
 
 /// Largest joined write. It stays below the size from which on allocators map memory.
 const MAX_HELD_BYTES: usize = 120 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    /// Writes a DATA frame as `h2` does.
+    async fn write_data(socket: &mut Gather<Vec<u8>>, payload: &[u8]) {
+        let frame = [IoSlice::new(b"head"), IoSlice::new(payload)];
+        let written = socket.write_vectored(&frame).await.unwrap();
+        assert_eq!(written, 4 + payload.len());
+        socket.flush().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn frames_wait_for_the_last_flush_and_keep_their_order() {
+        let mut socket = Gather::new(Vec::new(), &Arc::default());
+        write_data(&mut socket, b"1").await;
+        write_data(&mut socket, b"2").await;
+        assert!(socket.io.is_empty());
+        socket.write_all(b"trailers").await.unwrap();
+        socket.flush().await.unwrap();
+        assert_eq!(socket.io, b"head1head2trailers");
+        assert_eq!(socket.held.capacity(), 0);
+    }
+
+    #[tokio::test]
+    async fn large_frames_are_not_copied_and_the_buffer_is_limited() {
+        let mut socket = Gather::new(Vec::new(), &Arc::default());
+        write_data(&mut socket, b"1").await;
+        write_data(&mut socket, &[0; MAX_COPIED_BYTES]).await;
+        assert!(socket.io.starts_with(b"head1head\0") && socket.held.is_empty());
+        for _ in 0..100 {
+            write_data(&mut socket, &[0; 16 * 1024]).await;
+            assert!(socket.held.len() <= MAX_HELD_BYTES);
+        }
+    }
+}

@@ -173,7 +173,7 @@ impl GrpcServer {
     }
 
     /// Serves a tonic service beside the router. The layers of the router do not apply to its calls. Their deadlines are enforced, and a
-    /// panic ends only the call that caused it.
+    /// panic ends only the call that caused it. A reflection service takes the place of the router's reflection.
     ///
     /// # Panics
     /// Panics if the server already has a service with the same name.
@@ -193,7 +193,10 @@ impl GrpcServer {
         S::Future: Send,
     {
         let before = self.tonic_services.insert(S::NAME, Box::new(service));
-        self.check_free(S::NAME, before.is_some());
+        // `serve` adds reflection to the router without being asked.
+        if before.is_some() || !S::NAME.starts_with("grpc.reflection.") {
+            self.check_free(S::NAME, before.is_some());
+        }
         self
     }
 
