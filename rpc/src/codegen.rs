@@ -33,7 +33,7 @@ pub use crate::{
     proto::{
         self, DecodeError, Field, FieldInfo, FieldType, Fields, Input, Key, NumberInfo, Numbered,
         Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo, VariantPayload,
-        WireType, convert, delimited,
+        WireType, convert,
         field::{self, describe as describe_value, put_nested},
         prost_field, record, serial,
     },

@@ -132,9 +132,6 @@ mod tests {
             let mut theirs = BytesMut::from(&b"before"[..]);
             slice(&body, &mut theirs);
             assert!(ours == theirs, "{len}");
-            ours.truncate(b"before".len());
-            crate::proto::delimited(&mut ours, |out| out.extend_from_slice(&body));
-            assert!(ours == theirs, "{len}");
         }
     }
 }

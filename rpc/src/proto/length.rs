@@ -12,13 +12,6 @@ thread_local! {
     static OPEN: [Cell<Room>; MAX_OPEN] = const { [const { Cell::new(Room { buffer: 0, at: 0, width: 0 }) }; MAX_OPEN] };
 }
 
-/// Writes the output of `body`, preceded by its length. Positions in `out` stay valid until `body` returns.
-pub fn delimited(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
-    let room = Room::new(out);
-    body(out);
-    room.fill(out.len() - room.end(), out);
-}
-
 /// The length of a value that is being written.
 pub(super) struct OpenLength {
     level: usize,

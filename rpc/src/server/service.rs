@@ -23,12 +23,9 @@ pub trait Service<T>: Send + Sync + 'static {
     /// Returns the descriptor of the service.
     fn descriptor() -> &'static ServiceDescriptor;
 
-    /// Returns whether the method with this index may call [`Call::context`].
+    /// Indices of the methods that never call [`Call::context`], in ascending order.
     #[doc(hidden)]
-    fn takes_context(index: usize) -> bool {
-        let _ = index;
-        true
-    }
+    const WITHOUT_CONTEXT: &'static [usize] = &[];
 
     /// Calls the method of `target` that `call` addresses.
     ///
@@ -74,11 +71,15 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
 }
 
 impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
+    fn takes_context(method: &MethodDescriptor) -> bool {
+        S::WITHOUT_CONTEXT.binary_search(&method.index).is_err()
+    }
+
     /// Returns the future of the call. The future does not borrow the server.
     fn handle(&self, mut request: Request) -> impl Future<Output = Result<Response>> + use<S, T> {
         let call = resolve(S::descriptor(), &request.method, request.codec).map(|method| {
             request.resolve_to(method);
-            Call::new(request, method, S::takes_context(method.index))
+            Call::new(request, method, Self::takes_context(method))
         });
         self.run(call)
     }
@@ -105,7 +106,7 @@ impl<S: Service<T>, T: Send + Sync + 'static> Dispatch for Server<S, T> {
     }
 
     fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        if !ptr::eq(method.service(), S::descriptor()) || S::takes_context(method.index) {
+        if !ptr::eq(method.service(), S::descriptor()) || Self::takes_context(method) {
             return None;
         }
         let server = self.clone();

@@ -104,7 +104,7 @@ impl Call {
         self.context
             .0
             .clone()
-            .expect("`Service::takes_context` names the methods with a context")
+            .expect("`Service::WITHOUT_CONTEXT` lists only methods without a context")
     }
 
     /// Serves a call with one request and one response.

@@ -27,12 +27,15 @@ pub(super) fn server(service: &Service) -> TokenStream {
         .any(|method| method.context.is_some());
     let mutable = with_context.then(|| quote!(mut));
     let methods = service.methods.iter().enumerate();
-    let contexts = methods
-        .filter(|(_, it)| it.context.is_some())
-        .map(|(position, method)| {
-            let (cfgs, index) = (&method.cfgs, common::index(service, position));
-            quote!(#(#cfgs)* { if __index == #index { return true; } })
-        });
+    let without_context = methods.filter(|(_, it)| it.context.is_none());
+    let without_context = without_context.map(|(position, method)| {
+        let (cfgs, index) = (&method.cfgs, common::index(service, position));
+        if cfgs.is_empty() {
+            return index;
+        }
+        // The index may be a sum, and an attribute would apply to its first operand only.
+        quote!(#(#cfgs)* { #index })
+    });
     // Calls go through a plain reference, because methods of `Arc`, such as `clone`, would take precedence over methods of the trait.
     let (parameter, target) = if service.methods.is_empty() {
         (quote!(_), None)
@@ -45,10 +48,7 @@ pub(super) fn server(service: &Service) -> TokenStream {
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 &__SERVICE
             }
-            fn takes_context(__index: ::core::primitive::usize) -> ::core::primitive::bool {
-                #(#contexts)*
-                false
-            }
+            const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[#(#without_context),*];
             async fn serve(
                 #parameter: __rpc::Arc<__T>,
                 #mutable call: __rpc::Call,
