@@ -23,11 +23,11 @@ pub enum NodeCommand {
     /// Creates the keys and configuration files of a cluster, on this machine or for other hosts
     #[command(after_help = "Examples:\n  blixard node init demo")]
     Init(init::Options),
-    /// Sets up the service of the Debian package on this host, and starts it
+    /// Sets up the service of the Debian package on this host, and starts it; needs root
     ///
     /// The node forms a new cluster, or joins one with a token. Its configuration is /etc/blixard/node.toml.
     #[command(
-        after_help = "Examples:\n  sudo blixard node install\n  sudo blixard node install --listen 192.0.2.1\n  sudo blixard node install --join TOKEN"
+        after_help = "Examples:\n  blixard node install\n  blixard node install --listen 192.0.2.1\n  blixard node install --join TOKEN"
     )]
     Install(install::Options),
     /// Runs a node

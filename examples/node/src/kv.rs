@@ -8,7 +8,7 @@ use blixard_raft_cluster::{
     node::Replica,
 };
 use blixard_raft_transport::openraft::View;
-use blixard_rpc::{Context, Result, Status, iroh_service, message};
+use blixard_rpc::{Code, Context, Result, Status, iroh_service, message};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
@@ -84,6 +84,7 @@ pub(crate) struct KvHost {
 impl KvHost {
     async fn on_leader(&self, cx: &Context, operation: Operation) -> Result<Outcome> {
         let begun = Instant::now();
+        let is_read = matches!(operation, Operation::Get { .. } | Operation::List { .. });
         loop {
             let result = match self.forward(operation.clone()).await {
                 Err(KvError::NotLeader { leader: Some(id) }) => {
@@ -94,7 +95,7 @@ impl KvHost {
                 }
                 result => result,
             };
-            // An operation is repeated only if it was certainly not applied.
+            // A change is repeated only if it was certainly not applied.
             let reason = match result {
                 Err(KvError::NotLeader { leader: None }) if self.replica.is_retired() => {
                     return Err(Status::unavailable("this node stops: call another member"));
@@ -102,7 +103,9 @@ impl KvHost {
                 Err(KvError::NotLeader { .. }) => {
                     "a majority of the members must run and reach each other".to_owned()
                 }
-                Err(KvError::Other(status)) if !status.was_accepted() => {
+                Err(KvError::Other(status))
+                    if !status.was_accepted() || is_read && status.code() == Code::Unavailable =>
+                {
                     status.message().to_owned()
                 }
                 result => return Ok(result?),

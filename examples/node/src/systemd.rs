@@ -1,5 +1,6 @@
 //! [`Systemd`]: reports the state of the node to the service manager, as described in `sd_notify(3)`.
 
+use blixard_rpc::status::OneLine;
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 use tokio::{task::JoinSet, time::sleep};
 
@@ -36,6 +37,6 @@ impl Systemd {
 
 fn send(state: NotifyState<'_>) {
     if let Err(error) = notify(&[state]) {
-        tracing::warn!(%error, "the socket in NOTIFY_SOCKET does not accept messages");
+        tracing::warn!(error = %OneLine(&error), "the socket in NOTIFY_SOCKET does not accept messages");
     }
 }

@@ -313,7 +313,7 @@ impl Replica {
         match stepped_down.map_err(late).flatten() {
             Ok(None) => {}
             Ok(Some(member)) => tracing::info!(member, "the leadership was transferred"),
-            Err(error) => tracing::warn!(%error, "the leadership was not transferred"),
+            Err(status) => tracing::warn!(%status, "the leadership was not transferred"),
         }
         // While this call waits, it holds all free permits, so that no new call gets one.
         let _all = timeout(CALL_PATIENCE, self.calls.acquire_many(ALL_CALLS)).await;

@@ -78,6 +78,19 @@ impl Processes {
         child.kill().await
     }
 
+    /// Shuts a node down with SIGTERM, and waits until the process has ended.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node is not running.
+    pub async fn terminate(&mut self, id: u64) -> io::Result<()> {
+        self.signal(id, "TERM").await?;
+        if let Some(mut child) = self.running.remove(&id) {
+            child.wait().await?;
+        }
+        Ok(())
+    }
+
     /// Pauses a node with SIGSTOP, and waits until the process has stopped.
     ///
     /// # Errors

@@ -24,9 +24,9 @@ impl Events {
     /// Records an event. Programs can select log lines by `kind`.
     pub(crate) fn record(&self, kind: &'static str, is_problem: bool, text: &str) {
         if is_problem {
-            tracing::warn!(target: "blixard_node", kind, "{}", OneLine(text));
+            tracing::warn!(target: "blixard_node", kind, message = %OneLine(text));
         } else {
-            tracing::info!(target: "blixard_node", kind, "{}", OneLine(text));
+            tracing::info!(target: "blixard_node", kind, message = %OneLine(text));
         }
         let mut events = self.lock();
         events.truncate(MAX_EVENTS - 1);

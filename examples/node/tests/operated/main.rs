@@ -6,6 +6,7 @@ mod alerts;
 mod check;
 mod log;
 mod page;
+mod stop;
 
 use std::{
     fs::{self, File},
@@ -66,13 +67,18 @@ async fn start_broken_machine(folder: &Folder) {
         kernel,
         ..VmSpec::default()
     };
+    start_machine(folder, spec).await;
+}
+
+/// Starts the machine `web` on the first node.
+async fn start_machine(folder: &Folder, spec: VmSpec) -> VmsClient {
     let admin = Admin::of(folder.path()).await.unwrap();
     let vms = VmsClient::new(admin.channels[&1].clone());
     vms.create("web".into(), spec, Change::default())
         .await
         .unwrap();
     vms.start("web".into(), Change::default()).await.unwrap();
-    admin.close().await;
+    vms
 }
 
 /// A running node.
@@ -84,8 +90,12 @@ struct Process {
 
 impl Process {
     async fn start(file: PathBuf) -> Self {
+        Self::start_with(Command::new(NODE), file).await
+    }
+
+    /// Starts a node with a command that passes further arguments to the program.
+    async fn start_with(mut command: Command, file: PathBuf) -> Self {
         let log = File::create(file.with_extension("log")).unwrap();
-        let mut command = Command::new(NODE);
         command
             .arg("run")
             .arg(&file)
@@ -103,9 +113,12 @@ impl Process {
         node
     }
 
+    fn pid(&self) -> Pid {
+        Pid::from_raw(self.child.id().unwrap().try_into().unwrap()).unwrap()
+    }
+
     fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(self.child.id().unwrap().try_into().unwrap());
-        kill_process(pid.unwrap(), signal).unwrap();
+        kill_process(self.pid(), signal).unwrap();
     }
 
     fn reload(&self, from: &str, to: &str) {

@@ -1,10 +1,12 @@
-//! Measures a cluster of three whole nodes: what an idle node uses, a backup and the replacement of a member while clients write, and the time
-//! until a killed node is ready.
+//! Measures a cluster of three whole nodes: what an idle node uses, a backup and the replacement of a member while clients write, the time
+//! until a killed node is ready, and the daily tasks of an operator.
 //!
 //! Run `cargo bench -p blixard-tests --bench node` (`just bench-node`). `-- --mib 100` sets the size of the replicated data, which is 1 GiB by
 //! default, and `-- --only backup` runs one part. `-- --archives FOLDER` writes backups to another disk than that of the nodes.
 
 #![allow(clippy::unwrap_used, reason = "benchmarks say where they fail")]
+
+mod operate;
 
 use std::{env, fs, num::NonZeroU32, path::Path, sync::Arc, time::Duration};
 
@@ -53,6 +55,11 @@ async fn main() {
     }
     if wanted("restart") {
         cluster.restart(mib).await;
+    }
+    if wanted("operate") {
+        let machines = cluster.create_machines().await;
+        cluster.list().await;
+        cluster.roll(&machines).await;
     }
 }
 
