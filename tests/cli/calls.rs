@@ -314,6 +314,11 @@ async fn bench_counts_calls_and_errors() {
     }
     let report = user.json("blixard bench $URL Greet -n 20 --rate 40").await;
     assert!(report["seconds"].as_f64() >= Some(0.5), "{report}");
+    let report = user.json("blixard bench $URL Greet --duration 0.3").await;
+    assert!(
+        report["seconds"].as_f64() >= Some(0.3) && report["calls"].as_u64() > Some(0),
+        "{report}"
+    );
     let (code, report, _) = user
         .run(r#"blixard bench $URL Fail -d '{"code": 5} {"code": 5} {"code": 10}' -n 30 --json"#)
         .await;

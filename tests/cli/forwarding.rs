@@ -88,7 +88,7 @@ async fn servers_of_other_languages_are_reached_over_iroh() {
         (node("server.js"), schema.folder().to_owned(), "Node"),
     ] {
         let Some(mut server) = server else { continue };
-        let (_server, address) = Program::start_server(server.arg(files));
+        let (first, address) = Program::start_server(server.arg(files));
         let (_expose, ticket) = user
             .start(
                 "TICKET",
@@ -96,6 +96,17 @@ async fn servers_of_other_languages_are_reached_over_iroh() {
             )
             .await;
         server_checks::run(&ticket, language).await;
+
+        let greet = "blixard call $TICKET Greet --descriptors $SET";
+        user.set("SET", schema.set().display());
+        drop(first);
+        let (code, _, error) = user.run(greet).await;
+        assert!(
+            code != 0 && error.contains("UNAVAILABLE"),
+            "{language}: {error}"
+        );
+        let _second = Program::start_server(server.env("PROBE_ADDRESS", address.to_string()));
+        user.ok(&format!("until {greet}; do sleep 0.1; done")).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{
     env, fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -31,8 +32,12 @@ impl User {
     pub(crate) fn new() -> Self {
         let reporter = Reporter::new();
         reporter.set_serving("foreign.v1.Probe");
+        // The folder of the program also contains the example `node`, which would hide Node.js.
+        let home = Folder::new("cli");
+        fs::create_dir(home.path().join(".bin")).unwrap();
+        symlink(programs().join("blixard"), home.path().join(".bin/blixard")).unwrap();
         Self {
-            home: Folder::new("cli"),
+            home,
             variables: Vec::new(),
             reporter,
         }
@@ -141,7 +146,7 @@ impl User {
         let tools = ["python/bin", "grpcurl/bin", "node/node_modules/.bin"]
             .map(|it| root().join("target/ci-tools").join(it));
         let inherited = env::var_os("PATH").unwrap();
-        let path = [programs().to_owned()]
+        let path = [self.path(".bin")]
             .into_iter()
             .chain(tools)
             .chain(env::split_paths(&inherited));

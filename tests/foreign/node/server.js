@@ -104,7 +104,7 @@ const health = {
 const server = new grpc.Server();
 server.addService(Probe.service, service);
 server.addService(Health.service, health);
-server.bindAsync("127.0.0.1:0", grpc.ServerCredentials.createInsecure(), (error, port) => {
+server.bindAsync(process.env.PROBE_ADDRESS ?? "127.0.0.1:0", grpc.ServerCredentials.createInsecure(), (error, port) => {
   if (error) throw error;
   console.log(port);
 });

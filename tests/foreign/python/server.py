@@ -3,6 +3,7 @@
 Prints its port, and runs until it is killed.
 """
 
+import os
 import sys
 import threading
 from collections import defaultdict
@@ -101,7 +102,7 @@ def main(path):
     checks = health.HealthServicer()
     checks.set(probe.SERVICE, health_pb2.HealthCheckResponse.SERVING)
     health_pb2_grpc.add_HealthServicer_to_server(checks, server)
-    port = server.add_insecure_port("127.0.0.1:0")
+    port = server.add_insecure_port(os.environ.get("PROBE_ADDRESS", "127.0.0.1:0"))
     server.start()
     print(port, flush=True)
     server.wait_for_termination()

@@ -94,7 +94,7 @@ impl Stop {
 }
 
 impl Vm {
-    pub(in crate::cluster) async fn run(self, nodes: &Nodes) -> Result<()> {
+    pub(crate) async fn run(self, nodes: &Nodes) -> Result<()> {
         let (change, running) = (Change::default(), Goal::State(VmState::Running));
         match self {
             Self::Create(command) => command.run(nodes).await,
