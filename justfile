@@ -81,6 +81,10 @@ instructions *ARGS:
 packages:
     bash .ci/packages
 
+# Builds the Debian package in target/debian.
+deb:
+    cli/debian/build
+
 # Compares the public API with that of the release; needs `cargo install cargo-semver-checks`.
 semver RELEASED="aaa05ce":
     cargo semver-checks --workspace --all-features --release-type minor --baseline-rev {{RELEASED}}
