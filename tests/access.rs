@@ -201,6 +201,7 @@ async fn each_method_requires_its_role() {
     let node = Node::new("access").await;
     let viewer = [
         "Get",
+        "GetHardware",
         "List",
         "ListHealthChecks",
         "ListSnapshots",
@@ -209,6 +210,7 @@ async fn each_method_requires_its_role() {
     ];
     let admin = [
         "Create",
+        "Edit",
         "Delete",
         "Migrate",
         "CancelMigration",

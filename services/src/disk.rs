@@ -36,7 +36,7 @@ pub(crate) fn find(images: &Path, name: &str) -> Result<PathBuf> {
     check_name(name)?;
     let path = images.join(name).canonicalize().map_err(|error| {
         Status::not_found(format!(
-            "there is no image {name:?} below {}: {error}",
+            "there is no image {name:?} below {}: {error}; copy the file there, or correct the name",
             images.display()
         ))
     })?;
@@ -45,7 +45,7 @@ pub(crate) fn find(images: &Path, name: &str) -> Result<PathBuf> {
     }
     if !fs::metadata(&path).is_ok_and(|found| found.is_file()) {
         return Err(Status::invalid_argument(format!(
-            "the image {name:?} is not a file"
+            "the image {name:?} is not a file: name a regular file"
         )));
     }
     Ok(path)
@@ -132,23 +132,25 @@ pub(crate) fn header_of_qcow2(header: &[u8]) -> Result<u64, &'static str> {
         )
     };
     if at(0, 4) != Some(u64::from(u32::from_be_bytes(*b"QFI\xfb"))) {
-        return Err("is no qcow2");
+        return Err(
+            "is no qcow2: set the format to raw, or convert the file with `qemu-img convert`",
+        );
     }
-    let version = at(4, 4).ok_or("is truncated")?;
-    if at(8, 8).ok_or("is truncated")? != 0 {
+    let version = at(4, 4).ok_or(TRUNCATED)?;
+    if at(8, 8).ok_or(TRUNCATED)? != 0 {
         return Err("has a backing file: merge the files with `qemu-img convert`");
     }
-    if at(32, 4).ok_or("is truncated")? != 0 {
-        return Err("is encrypted");
+    if at(32, 4).ok_or(TRUNCATED)? != 0 {
+        return Err("is encrypted: decrypt it with `qemu-img convert`");
     }
-    let size = at(24, 8).ok_or("is truncated")?;
+    let size = at(24, 8).ok_or(TRUNCATED)?;
     match version {
         2 => Ok(size),
-        3 if at(72, 8).ok_or("is truncated")? & EXTERNAL_DATA != 0 => {
+        3 if at(72, 8).ok_or(TRUNCATED)? & EXTERNAL_DATA != 0 => {
             Err("has an external data file: merge the files with `qemu-img convert`")
         }
         3 => Ok(size),
-        _ => Err("is a qcow2 image of an unknown version"),
+        _ => Err("is a qcow2 image of an unknown version: convert it with `qemu-img convert`"),
     }
 }
 
@@ -177,6 +179,7 @@ const OTHERS: [(&[u8], &str); 5] = [
     ),
 ];
 
+const TRUNCATED: &str = "is truncated: copy the file again";
 const EXTERNAL_DATA: u64 = 1 << 2;
 
 #[cfg(test)]

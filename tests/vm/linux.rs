@@ -85,6 +85,10 @@ async fn a_linux_guest_starts_answers_moves_and_stops() {
     println!("Linux is READY after {took:?}");
     assert!(took < STARTS_WITHIN, "{took:?}");
 
+    // The loader of glibc lists the levels of x86-64 that the processor has.
+    terminal.send("/lib64/ld-linux-x86-64.so.2 --help\n").await;
+    terminal.expect("x86-64-v3 (supported").await;
+
     let mut hangs = check("hangs", &["/bin/sleep", "1000000"]);
     hangs.timeout = Duration::from_millis(500);
     for check in [

@@ -3,14 +3,16 @@
 use std::{
     env, fs,
     path::{Path, PathBuf},
+    process::Command,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
 
-use blixard_rpc::{Channel, Memory, Router, Streaming};
+use blixard_rpc::{Channel, Code, Memory, Router, Streaming};
 use blixard_services::vm::{
-    Accelerator, Change, ConsoleRequest, ConsoleResponse, HostConfig, Qemu, QemuConfig, Vm,
-    VmEvent, VmHost, VmState, Vms, VmsClient, WatchResponse,
+    Accelerator, Change, ConsoleRequest, ConsoleResponse, Disk, DiskFormat, EditResponse, Hardware,
+    HostConfig, Qemu, QemuConfig, Vm, VmEvent, VmHost, VmSpec, VmState, Vms, VmsClient,
+    WatchResponse,
 };
 pub(crate) use blixard_tests::nano::nano;
 use blixard_tests::{
@@ -73,6 +75,26 @@ pub(crate) fn processes_below(folder: &Path) -> Vec<i32> {
     .collect()
 }
 
+/// Returns the argument that follows an option in the command line of the process of a machine.
+pub(crate) fn argument(vm: &Vm, option: &str) -> String {
+    let pid = vm.process.as_ref().unwrap().pid;
+    let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
+    let mut arguments = arguments.split('\0').skip_while(|it| *it != option);
+    arguments.nth(1).unwrap_or_default().to_owned()
+}
+
+/// Checks the code of a refusal, and a part of its message.
+#[track_caller]
+pub(crate) fn check_refused<T: std::fmt::Debug>(
+    result: blixard_rpc::Result<T>,
+    code: Code,
+    says: &str,
+) {
+    let status = result.unwrap_err();
+    assert_eq!(status.code(), code, "{status}");
+    assert!(status.message().contains(says), "{status}");
+}
+
 pub(crate) fn kill(pid: i32) {
     // The process may have ended already.
     let _ = kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL);
@@ -121,15 +143,76 @@ impl Node {
     }
 
     pub(crate) async fn running(&self, name: &str) -> Vm {
+        self.create(name, nano()).await;
+        self.start(name).await
+    }
+
+    pub(crate) async fn create(&self, name: &str, spec: VmSpec) -> Vm {
+        let created = self.vms.create(name.into(), spec, Change::default());
+        created.await.unwrap().vm
+    }
+
+    /// Starts a machine, and waits until it runs.
+    pub(crate) async fn start(&self, name: &str) -> Vm {
+        let started = self.vms.start(name.into(), Change::default());
+        started.await.unwrap();
+        let is_over = |vm: &Vm| vm.state != VmState::Starting;
+        let vm = until_vm(&self.vms, name, is_over).await;
+        assert_eq!(vm.state, VmState::Running, "{vm:?}");
+        vm
+    }
+
+    /// Switches a machine off, and waits until it has stopped.
+    pub(crate) async fn stop(&self, name: &str) -> Vm {
+        let stopped = self
+            .vms
+            .stop(name.into(), Some(Duration::ZERO), Change::default());
+        stopped.await.unwrap();
+        until(&self.vms, name, VmState::Stopped).await
+    }
+
+    /// Checks that the tiny guest answers.
+    pub(crate) async fn ping(&self, name: &str) {
+        let mut terminal = Terminal::of(&self.vms, name).await;
+        terminal.expect("READY").await;
+        terminal.send("p").await;
+        terminal.expect("PONG").await;
+    }
+
+    pub(crate) async fn hardware(&self, name: &str) -> Hardware {
+        self.vms.get_hardware(name.into()).await.unwrap().hardware
+    }
+
+    /// Changes the specification and the hardware of a machine.
+    pub(crate) async fn edit(
+        &self,
+        name: &str,
+        hardware: Hardware,
+        edit: impl FnOnce(&mut VmSpec),
+    ) -> blixard_rpc::Result<EditResponse> {
+        let mut spec = self.vms.get(name.into()).await?.vm.spec;
+        edit(&mut spec);
         self.vms
-            .create(name.into(), nano(), Change::default())
+            .edit(name.into(), spec, hardware, Change::default())
             .await
-            .unwrap();
-        self.vms
-            .start(name.into(), Change::default())
-            .await
-            .unwrap();
-        until(&self.vms, name, VmState::Running).await
+    }
+
+    /// Creates an empty qcow2 disk in the image folder.
+    pub(crate) fn qcow2(&self, image: &str) -> Disk {
+        let mut create = Command::new("qemu-img");
+        create.args(["create", "-q", "-f", "qcow2", image, "1M"]);
+        assert!(
+            create
+                .current_dir(self.folder.0.join("images"))
+                .status()
+                .unwrap()
+                .success()
+        );
+        Disk {
+            image: image.into(),
+            format: DiskFormat::Qcow2,
+            ..Disk::default()
+        }
     }
 }
 

@@ -4,8 +4,8 @@ use std::{fs, os::unix::fs::symlink};
 
 use blixard_rpc::{Code, Status};
 use blixard_services::vm::{
-    Change, Disk, DiskFormat, HealthCheck, HostConfig, KernelBoot, MAX_REQUEST_ID_BYTES,
-    PortForward, Probe, RecoveryPolicy, Vm, VmSpec, VmState, Vms,
+    Change, Disk, DiskFormat, Hardware, HealthCheck, HostConfig, KernelBoot, MAX_REQUEST_ID_BYTES,
+    MigrationMode, PortForward, Probe, RecoveryPolicy, Vm, VmSpec, VmState, Vms,
 };
 use blixard_tests::net::soon;
 
@@ -53,6 +53,39 @@ async fn invalid_names_are_refused() {
             node.vms.list_health_checks(name()).await,
             Code::InvalidArgument,
         );
+        let vms = &node.vms;
+        let snapshot = || "s".to_owned();
+        let mode = MigrationMode::Cold;
+        for result in [
+            vms.stop(name(), None, change()).await.map(drop),
+            vms.pause(name(), change()).await.map(drop),
+            vms.resume(name(), change()).await.map(drop),
+            vms.restart(name(), None, change()).await.map(drop),
+            vms.edit(name(), nano(), Hardware::default(), change())
+                .await
+                .map(drop),
+            vms.get_hardware(name()).await.map(drop),
+            vms.set_recovery(name(), None, change()).await.map(drop),
+            vms.migrate(name(), "b".into(), mode, change())
+                .await
+                .map(drop),
+            vms.cancel_migration(name(), false, change())
+                .await
+                .map(drop),
+            vms.create_snapshot(name(), snapshot(), change())
+                .await
+                .map(drop),
+            vms.restore_snapshot(name(), snapshot(), change())
+                .await
+                .map(drop),
+            vms.delete_snapshot("a".into(), name(), change())
+                .await
+                .map(drop),
+            vms.list_snapshots(name()).await.map(drop),
+        ] {
+            let said = refused(result, Code::InvalidArgument);
+            assert!(said.contains("1 to 63 of a-z, 0-9 and -"), "{said}");
+        }
         if !name().is_empty() {
             refused(node.vms.list(name()).await, Code::InvalidArgument);
         }
@@ -85,6 +118,8 @@ async fn invalid_sizes_and_images_are_refused() {
     fs::write(node.folder.0.join("secret"), "secret").unwrap();
     symlink("../secret", images.join("link")).unwrap();
     fs::write(images.join("raw"), vec![0; 1 << 20]).unwrap();
+    fs::write(images.join("text"), "not a kernel\n".repeat(100)).unwrap();
+    fs::write(images.join("empty"), "").unwrap();
     fs::write(images.join("two,files"), "").unwrap();
     fs::write(images.join("two words"), "").unwrap();
     let huge = fs::File::create(images.join("huge")).unwrap();
@@ -154,6 +189,9 @@ async fn invalid_sizes_and_images_are_refused() {
         (kernel(""), InvalidArgument),
         (kernel("none"), NotFound),
         (kernel("folder"), InvalidArgument),
+        (kernel("text"), InvalidArgument),
+        (kernel("empty"), InvalidArgument),
+        (kernel("good"), InvalidArgument),
         (kernel("../secret"), InvalidArgument),
         (kernel("folder/../../secret"), InvalidArgument),
         (kernel("/etc/passwd"), InvalidArgument),
@@ -170,6 +208,18 @@ async fn invalid_sizes_and_images_are_refused() {
         (disk("raw", DiskFormat::Unspecified), InvalidArgument),
         (disk("raw", DiskFormat::Other(9)), InvalidArgument),
         (disk("raw", DiskFormat::Qcow2), InvalidArgument),
+        (disk("good", DiskFormat::Raw), InvalidArgument),
+        (disk("empty", DiskFormat::Raw), InvalidArgument),
+        (disk("empty", DiskFormat::Qcow2), InvalidArgument),
+        (disk("folder", DiskFormat::Raw), InvalidArgument),
+        (disk("none", DiskFormat::Raw), NotFound),
+        (
+            VmSpec {
+                disks: vec![disk("raw", DiskFormat::Raw).disks.remove(0); 2],
+                ..nano()
+            },
+            InvalidArgument,
+        ),
         (disk("backed", DiskFormat::Qcow2), InvalidArgument),
         (disk("split", DiskFormat::Qcow2), InvalidArgument),
         (disk("../secret", DiskFormat::Raw), InvalidArgument),
@@ -193,14 +243,17 @@ async fn invalid_sizes_and_images_are_refused() {
             InvalidArgument,
         ),
     ];
+    let valid = node.create("valid", nano()).await;
     for (spec, code) in bad {
+        let edited = node.edit("valid", Hardware::default(), |it| *it = spec.clone());
+        refused(edited.await, code);
         let said = refused(
             node.vms.create("a".into(), spec.clone(), change()).await,
             code,
         );
         assert!(!said.contains("secret\n"), "{said}");
     }
-    assert!(node.vms.list(String::new()).await.unwrap().vms.is_empty());
+    assert_eq!(node.vms.list(String::new()).await.unwrap().vms, [valid]);
 
     // QEMU must treat special characters as part of the file name, and must find the disks.
     fs::copy(
@@ -257,6 +310,14 @@ async fn requests_in_wrong_states_change_nothing() {
                     vms.delete(a(), false, change()).await,
                     Code::FailedPrecondition,
                 ),
+                "edit" => {
+                    let edited = node.edit("a", Hardware::default(), |it| it.memory_bytes *= 2);
+                    refused(edited.await, Code::FailedPrecondition)
+                }
+                "cancel" => refused(
+                    vms.cancel_migration(a(), false, change()).await,
+                    Code::FailedPrecondition,
+                ),
                 "console" => {
                     let input =
                         blixard_rpc::Streaming::from_iter([blixard_services::vm::ConsoleRequest {
@@ -272,12 +333,12 @@ async fn requests_in_wrong_states_change_nothing() {
         assert_eq!(now().await, before);
     };
     vms.create(a(), nano(), change()).await.unwrap();
-    check(&["pause", "resume", "restart", "console"]).await;
+    check(&["pause", "resume", "restart", "console", "cancel"]).await;
     node.running("a").await;
-    check(&["delete"]).await;
+    check(&["delete", "edit", "cancel"]).await;
     vms.pause(a(), change()).await.unwrap();
     until(vms, "a", VmState::Paused).await;
-    check(&["start", "delete"]).await;
+    check(&["start", "delete", "edit", "cancel"]).await;
     vms.resume(a(), change()).await.unwrap();
     let running = until(vms, "a", VmState::Running).await;
     let mut terminal = crate::node::Terminal::of(vms, "a").await;
@@ -285,7 +346,7 @@ async fn requests_in_wrong_states_change_nothing() {
     terminal.send("h").await;
     let minute = Some(std::time::Duration::from_secs(60));
     vms.stop(a(), minute, change()).await.unwrap();
-    check(&["start", "pause", "resume", "restart", "delete"]).await;
+    check(&["start", "pause", "resume", "restart", "delete", "edit"]).await;
     vms.stop(a(), Some(std::time::Duration::ZERO), change())
         .await
         .unwrap();

@@ -1,6 +1,6 @@
 //! The records and disks of machines that earlier releases have stored.
 
-use std::fs;
+use std::{fs, path::Path};
 
 use blixard_rpc::Code;
 use blixard_services::vm::{Change, DiskFormat, Qemu, VmHost, VmState, Vms};
@@ -17,11 +17,8 @@ fn stored(name: &str) -> Vec<u8> {
     zstd::decode_all(&*fs::read(path).unwrap()).unwrap()
 }
 
-#[tokio::test]
-async fn machines_of_format_1_keep_their_state_disks_and_requests() {
-    if ![QEMU, "qemu-img"].into_iter().all(installed) {
-        return;
-    }
+/// Returns a node with the stopped machine `machine-1` of the first release. QEMU 7.2 has created its snapshot `before`.
+pub(crate) async fn released_node(qemu: &Path) -> Node {
     let folder = Folder::new();
     let run = folder.0.join("run/fd7c96c7d5e143c9862ddf50a68b73cf");
     fs::create_dir_all(&run).unwrap();
@@ -30,9 +27,17 @@ async fn machines_of_format_1_keep_their_state_disks_and_requests() {
     let image = folder.0.join("image");
     fs::write(&image, stored("image/disk.raw")).unwrap();
     let find = move |_| std::future::ready(Ok(image.clone()));
-    let config = folder.config().bases(find, |_| false);
-    let node = Node::with(folder, config).await;
+    let mut config = folder.config().bases(find, |_| false);
+    config.binary = qemu.into();
+    Node::with(folder, config).await
+}
 
+#[tokio::test]
+async fn machines_of_format_1_keep_their_state_disks_and_requests() {
+    if ![QEMU, "qemu-img"].into_iter().all(installed) {
+        return;
+    }
+    let node = released_node(QEMU.as_ref()).await;
     let vm = soon(node.vms.get("machine-1".into())).await.unwrap().vm;
     assert_eq!(vm.uuid, "fd7c96c7-d5e1-43c9-862d-df50a68b73cf");
     assert_eq!(vm.state, VmState::Stopped);

@@ -182,6 +182,9 @@ fields! {
         struct SetRecoveryResponse { vm: parts, changed: shown, }
         struct MigrateResponse { vm: parts, changed: shown, }
         struct CancelMigrationResponse { vm: parts, changed: shown, }
+        struct EditResponse { vm: parts, changed: shown, }
+        struct GetHardwareResponse { hardware: parts, }
+        struct Hardware { machine_type: shown, cpu_model: shown, network: shown, }
         struct CreateSnapshotResponse { changed: shown, }
         struct RestoreSnapshotResponse { changed: shown, }
         struct DeleteSnapshotResponse { changed: shown, }

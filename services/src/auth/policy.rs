@@ -131,6 +131,9 @@ const METHODS: &[(&str, Role)] = &[
     ("/blixard.vm.v1.VmService/RestoreSnapshot", Role::Admin),
     ("/blixard.vm.v1.VmService/DeleteSnapshot", Role::Admin),
     ("/blixard.vm.v1.VmService/ListSnapshots", Role::Viewer),
+    // Like `Create`, `Edit` gives a guest access to files of the node. It can also give access to the network.
+    ("/blixard.vm.v1.VmService/Edit", Role::Admin),
+    ("/blixard.vm.v1.VmService/GetHardware", Role::Viewer),
     // `Receive` starts a process on this node with data from another node.
     ("/blixard.vm.v1.VmService/Receive", Role::Node),
     ("/blixard.vm.v1.VmService/Carry", Role::Node),

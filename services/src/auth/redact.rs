@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{caller::Caller, fields::Redact};
 use crate::vm::{
-    AddHealthCheckResponse, CancelMigrationResponse, CreateResponse, DeleteResponse,
+    AddHealthCheckResponse, CancelMigrationResponse, CreateResponse, DeleteResponse, EditResponse,
     EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse, ListResponse,
     MigrateResponse, PauseResponse, RemoveHealthCheckResponse, RestartResponse, ResumeResponse,
     SetRecoveryResponse, StartResponse, StopResponse, WatchResponse,
@@ -61,6 +61,7 @@ fn redactor(path: &str) -> Option<Redactor> {
         "SetRecovery" => redact::<SetRecoveryResponse>,
         "Migrate" => redact::<MigrateResponse>,
         "CancelMigration" => redact::<CancelMigrationResponse>,
+        "Edit" => redact::<EditResponse>,
         _ => return None,
     })
 }

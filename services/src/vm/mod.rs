@@ -44,15 +44,16 @@ mod records;
 pub use api::{
     AddHealthCheckResponse, CancelMigrationResponse, CarryRequest, CarryResponse, Cause, Change,
     ConsoleRequest, ConsoleResponse, CreateResponse, CreateSnapshotResponse, DeleteResponse,
-    DeleteSnapshotResponse, DesiredState, Disk, DiskFormat, EnableHealthCheckResponse,
-    EndMigrationResponse, GetResponse, HealthCheck, HealthCheckStatus, KernelBoot,
-    ListHealthChecksResponse, ListResponse, ListSnapshotsResponse, MigrateResponse, Migration,
-    MigrationMode, MigrationPhase, PauseResponse, PortForward, Probe, Reason, ReceiveRequest,
-    ReceiveResponse, RecoveryPolicy, RemoveHealthCheckResponse, ResetPolicy, ResourcesResponse,
-    RestartResponse, RestoreSnapshotResponse, ResumeResponse, SetRecoveryResponse, Snapshot,
-    StartResponse, StopResponse, TransferAnswer, TransferDisk, TransferFile, TransferOffer,
-    TransferPart, TransferRecord, Vm, VmEvent, VmHealth, VmMoved, VmProcess, VmSpec, VmState,
-    VmUsage, Vms, VmsClient, VmsServer, VmsService, WatchResponse,
+    DeleteSnapshotResponse, DesiredState, Disk, DiskFormat, EditResponse,
+    EnableHealthCheckResponse, EndMigrationResponse, GetHardwareResponse, GetResponse, Hardware,
+    HealthCheck, HealthCheckStatus, KernelBoot, ListHealthChecksResponse, ListResponse,
+    ListSnapshotsResponse, MigrateResponse, Migration, MigrationMode, MigrationPhase, Network,
+    PauseResponse, PortForward, Probe, Reason, ReceiveRequest, ReceiveResponse, RecoveryPolicy,
+    RemoveHealthCheckResponse, ResetPolicy, ResourcesResponse, RestartResponse,
+    RestoreSnapshotResponse, ResumeResponse, SetRecoveryResponse, Snapshot, StartResponse,
+    StopResponse, TransferAnswer, TransferDisk, TransferFile, TransferOffer, TransferPart,
+    TransferRecord, Vm, VmEvent, VmHealth, VmMoved, VmProcess, VmSpec, VmState, VmUsage, Vms,
+    VmsClient, VmsServer, VmsService, WatchResponse,
 };
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use api::{

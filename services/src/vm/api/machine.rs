@@ -20,7 +20,7 @@ pub struct Vm {
     /// Version of the latest change to this machine. Versions increase with every change to any machine of the node, so they order all
     /// changes.
     pub version: u64,
-    /// Specification with which the machine was created.
+    /// Specification with which the machine was created, or edited last.
     pub spec: VmSpec,
     /// Current state.
     pub state: VmState,
@@ -58,8 +58,8 @@ pub struct VmSpec {
     pub kernel: Option<KernelBoot>,
     /// Disks, in the order in which the guest sees them.
     pub disks: Vec<Disk>,
-    /// TCP ports on the loopback interface of the node that are forwarded to the guest. The guest has no other network access and cannot
-    /// open connections to the outside.
+    /// TCP ports on the loopback interface of the node that are forwarded to the guest. The guest has no other network access, unless
+    /// `Edit` enables NAT.
     pub ports: Vec<PortForward>,
     /// Action when the guest resets itself.
     pub on_reset: ResetPolicy,

@@ -80,6 +80,8 @@ changed! {
     MigrateResponse,
     /// Response of `CancelMigration`.
     CancelMigrationResponse,
+    /// Response of `Edit`.
+    EditResponse,
 }
 
 /// Response of `Get`.

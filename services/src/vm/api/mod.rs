@@ -1,5 +1,6 @@
 //! The service `blixard.vm.v1.VmService`: its trait, its messages, and the validation of requests.
 
+mod hardware;
 mod health;
 mod machine;
 mod messages;
@@ -8,6 +9,7 @@ mod service;
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub(crate) mod validate;
 
+pub use hardware::{GetHardwareResponse, Hardware, Network};
 pub use health::{HealthCheck, HealthCheckStatus, Probe, RecoveryPolicy, VmHealth};
 pub use machine::{
     Cause, DesiredState, Disk, DiskFormat, KernelBoot, PortForward, Reason, ResetPolicy, Vm,
@@ -15,7 +17,7 @@ pub use machine::{
 };
 pub use messages::{
     AddHealthCheckResponse, CancelMigrationResponse, Change, ConsoleRequest, ConsoleResponse,
-    CreateResponse, CreateSnapshotResponse, DeleteResponse, DeleteSnapshotResponse,
+    CreateResponse, CreateSnapshotResponse, DeleteResponse, DeleteSnapshotResponse, EditResponse,
     EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse, ListResponse,
     ListSnapshotsResponse, MigrateResponse, PauseResponse, RemoveHealthCheckResponse,
     ResourcesResponse, RestartResponse, RestoreSnapshotResponse, ResumeResponse,

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use blixard_rpc::{Context, Result, Streaming, iroh_service};
+use blixard_rpc::{Context, Result, Status, Streaming, iroh_service};
 
 use super::{
+    hardware::{GetHardwareResponse, Hardware},
     health::{HealthCheck, RecoveryPolicy},
     machine::VmSpec,
     messages::{
         AddHealthCheckResponse, CancelMigrationResponse, Change, ConsoleRequest, ConsoleResponse,
         CreateResponse, CreateSnapshotResponse, DeleteResponse, DeleteSnapshotResponse,
-        EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse, ListResponse,
-        ListSnapshotsResponse, MigrateResponse, PauseResponse, RemoveHealthCheckResponse,
-        ResourcesResponse, RestartResponse, RestoreSnapshotResponse, ResumeResponse,
-        SetRecoveryResponse, StartResponse, StopResponse, WatchResponse,
+        EditResponse, EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse,
+        ListResponse, ListSnapshotsResponse, MigrateResponse, PauseResponse,
+        RemoveHealthCheckResponse, ResourcesResponse, RestartResponse, RestoreSnapshotResponse,
+        ResumeResponse, SetRecoveryResponse, StartResponse, StopResponse, WatchResponse,
     },
     migration::{
         CarryRequest, CarryResponse, EndMigrationResponse, MigrationMode, ReceiveRequest,
@@ -203,7 +204,7 @@ pub trait Vms {
     /// Restores a machine from a snapshot. The current state of its disks and its memory is lost.
     ///
     /// A running machine continues from the point at which the snapshot was taken, if the snapshot contains memory. If the machine does not
-    /// run, only its disks are restored.
+    /// run, only its disks are restored. If the memory cannot be loaded, for example because the machine was edited, nothing changes.
     ///
     /// Repeating the call later discards everything that was written in between. Set a request id, so that a retry does not restore the
     /// snapshot again. Restoring gives the machine a new version, so that another call with the previous version in `if_version` fails.
@@ -258,4 +259,29 @@ pub trait Vms {
         migration: String,
         forget: bool,
     ) -> Result<EndMigrationResponse>;
+
+    /// Replaces the specification of a machine that does not run, and changes its hardware. Fields of `hardware` that are not set keep
+    /// their values.
+    ///
+    /// Read the specification with `Get`, change it, and pass the version of the machine in `if_version`. After the first start, a writable
+    /// disk with a base image must stay at its position. A machine with snapshots cannot get another writable disk. Files of removed disks
+    /// are not deleted.
+    #[rpc(max_message = "256 KiB")]
+    async fn edit(
+        &self,
+        _name: String,
+        _spec: VmSpec,
+        _hardware: Hardware,
+        _change: Change,
+    ) -> Result<EditResponse> {
+        Err(Status::unimplemented("this node cannot edit machines"))
+    }
+
+    /// Returns the machine type, the processor model and the network access of a machine.
+    #[rpc(idempotent, max_message = "256 KiB")]
+    async fn get_hardware(&self, #[tag(1)] _name: String) -> Result<GetHardwareResponse> {
+        Err(Status::unimplemented(
+            "this node does not report the hardware of machines",
+        ))
+    }
 }

@@ -11,6 +11,7 @@ use std::{
 use blixard_rpc::{Result, Status};
 
 use super::{
+    hardware::{Hardware, Network},
     health::{HealthCheck, Probe, RecoveryPolicy},
     machine::{PortForward, ResetPolicy, VmSpec},
 };
@@ -72,6 +73,23 @@ pub(crate) fn spec(spec: &VmSpec) -> Result<()> {
     match spec.on_reset {
         ResetPolicy::Other(number) => Err(Status::invalid_argument(format!(
             "this node does not know the reset policy {number}: it may run an older version"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn hardware(hardware: &Hardware) -> Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_+".contains(&byte);
+    for text in [&hardware.machine_type, &hardware.cpu_model] {
+        if text.len() > MAX_MODEL_BYTES || !text.bytes().all(is_allowed) {
+            return Err(Status::invalid_argument(format!(
+                "a machine type or a processor model has at most {MAX_MODEL_BYTES} letters, digits and .-_+, such as pc-q35-7.2 or x86-64-v3"
+            )));
+        }
+    }
+    match hardware.network {
+        Network::Other(number) => Err(Status::invalid_argument(format!(
+            "this node does not know the network {number}: it may run an older version"
         ))),
         _ => Ok(()),
     }
@@ -185,6 +203,7 @@ pub(crate) fn recovery(policy: &RecoveryPolicy) -> Result<()> {
 }
 
 const MAX_ARGUMENTS: usize = 16;
+const MAX_MODEL_BYTES: usize = 64;
 const LEAST_TIME: Duration = Duration::from_millis(10);
 const MAX_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 

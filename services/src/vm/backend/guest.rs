@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::console::Console;
-use crate::vm::api::{Reason, VmProcess, VmSpec};
+use crate::vm::api::{Hardware, Reason, VmProcess, VmSpec};
 
 /// State of a guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,6 +121,11 @@ pub trait Guest: Send + Sync + 'static {
     /// # Errors
     /// The process does not answer.
     fn form(&mut self) -> impl Future<Output = Result<String>> + Send;
+
+    /// Returns the hardware with which the process runs. Fields that are not known are not set.
+    fn hardware(&mut self) -> impl Future<Output = Hardware> + Send {
+        async { Hardware::default() }
+    }
 
     /// Starts to copy a disk to the process that receives the guest, while the guest continues to write to the disk.
     ///

@@ -11,7 +11,7 @@ use super::{
     disk::OwnDisk,
     guest::{Guest, GuestState, no_backups},
 };
-use crate::vm::api::{Snapshot, TransferDisk, TransferFile, VmProcess, VmSpec};
+use crate::vm::api::{Hardware, Network, Snapshot, TransferDisk, TransferFile, VmProcess, VmSpec};
 
 /// Identifies a machine. The name is for people. The UUID is unique and never changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +65,40 @@ pub trait Hypervisor: Send + Sync + 'static {
         id: &MachineId,
         spec: &VmSpec,
     ) -> impl Future<Output = Result<Self::Guest>> + Send;
+
+    /// Returns the hardware with which this node would start a machine. The values of `wanted` are kept if the hypervisor supports them.
+    /// The hypervisor chooses the other values.
+    ///
+    /// The default implementation supports only isolated machines, and knows neither machine types nor processor models.
+    fn hardware(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        wanted: &Hardware,
+    ) -> impl Future<Output = Hardware> + Send {
+        let _ = (id, spec, wanted);
+        async { Hardware::default().with_network(Network::Isolated) }
+    }
+
+    /// Starts the process of a machine like [`launch`](Self::launch), with a result of [`hardware`](Self::hardware).
+    ///
+    /// # Errors
+    /// The process could not be started, and does not exist.
+    fn launch_with(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        hardware: &Hardware,
+    ) -> impl Future<Output = Result<Self::Guest>> + Send {
+        let _ = hardware;
+        self.launch(id, spec)
+    }
+
+    /// Returns whether the node was rebooted since this process was started. The host then starts the machine again.
+    fn has_rebooted_since(&self, process: &VmProcess) -> bool {
+        let _ = process;
+        false
+    }
 
     /// Starts a process that receives a guest from another node, where it is [sent](Guest::send).
     ///

@@ -39,7 +39,8 @@ impl HostConfig {
     /// Sets the memory in bytes that all running machines together may use. A machine that does not fit is neither started nor received
     /// from another node.
     ///
-    /// The default depends on the hypervisor. QEMU reserves one eighth of the memory of the node for the system, but at most 1 GiB.
+    /// The default depends on the hypervisor. QEMU reserves one eighth of the memory of the node for the system, but at most 1 GiB. If the
+    /// control group of the daemon has a lower limit, that limit counts as the memory of the node.
     #[must_use]
     pub const fn memory_bytes(mut self, bytes: u64) -> Self {
         self.memory_bytes = Some(bytes);

@@ -13,6 +13,7 @@ mod backup;
 mod carry;
 mod config;
 mod console;
+mod edit;
 mod lost_records;
 mod placeholder;
 mod readers;

@@ -1,12 +1,15 @@
 //! Implementation of the service for [`VmHost`].
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use blixard_rpc::{Context, Result, Status, Streaming};
 use uuid::Uuid;
 
 use super::{
-    carry, console, placeholder,
+    carry, console, edit, placeholder,
     receive::{self, sender},
     vm_host::VmHost,
 };
@@ -14,13 +17,13 @@ use crate::vm::{
     api::{
         AddHealthCheckResponse, CancelMigrationResponse, CarryRequest, CarryResponse, Change,
         ConsoleRequest, ConsoleResponse, CreateResponse, CreateSnapshotResponse, DeleteResponse,
-        DeleteSnapshotResponse, DesiredState, EnableHealthCheckResponse, EndMigrationResponse,
-        GetResponse, HealthCheck, HealthCheckStatus, ListHealthChecksResponse, ListResponse,
-        ListSnapshotsResponse, MigrateResponse, Migration, MigrationMode, MigrationPhase,
-        PauseResponse, ReceiveRequest, ReceiveResponse, RecoveryPolicy, RemoveHealthCheckResponse,
-        ResourcesResponse, RestartResponse, RestoreSnapshotResponse, ResumeResponse,
-        SetRecoveryResponse, StartResponse, StopResponse, Vm, VmHealth, VmSpec, VmUsage, Vms,
-        WatchResponse, validate,
+        DeleteSnapshotResponse, DesiredState, EditResponse, EnableHealthCheckResponse,
+        EndMigrationResponse, GetHardwareResponse, GetResponse, Hardware, HealthCheck,
+        HealthCheckStatus, ListHealthChecksResponse, ListResponse, ListSnapshotsResponse,
+        MigrateResponse, Migration, MigrationMode, MigrationPhase, PauseResponse, ReceiveRequest,
+        ReceiveResponse, RecoveryPolicy, RemoveHealthCheckResponse, ResourcesResponse,
+        RestartResponse, RestoreSnapshotResponse, ResumeResponse, SetRecoveryResponse,
+        StartResponse, StopResponse, Vm, VmHealth, VmSpec, VmUsage, Vms, WatchResponse, validate,
     },
     backend::{Console, Hypervisor, SnapshotWork},
     machine::{DEFAULT_GRACE, Request},
@@ -66,7 +69,7 @@ impl<H: Hypervisor> VmHost<H> {
     }
 
     /// Changes a setting of a machine that does not affect its state.
-    async fn edit(
+    async fn configure(
         &self,
         name: String,
         change: Change,
@@ -112,13 +115,22 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         // The check only matters if the machine has to be created. An existing machine no longer needs its images, and a repeated request
         // gets the same response even if the images have changed since.
         let known = self.0.shared.records.get(&name);
+        let hypervisor = &self.0.shared.hypervisor;
         let possible = match known {
             Ok(record) if record.spec == spec => Ok(()),
-            _ => self.0.shared.hypervisor.check(&spec, false).await,
+            _ => hypervisor.check(&spec, false).await,
         };
+        let mut new = Record::new(name.clone(), spec.clone(), SystemTime::now());
+        if possible.is_ok() {
+            new.set_hardware(
+                hypervisor
+                    .hardware(&new.id()?, &spec, &new.hardware())
+                    .await,
+            );
+        }
         let content = format!("Create {spec:?}");
         let named = name.clone();
-        let edit = move |record: Option<&Record>, now| match record {
+        let edit = move |record: Option<&Record>, _| match record {
             Some(record) if record.life.desired == DesiredState::Deleted => {
                 Err(Status::failed_precondition(format!(
                     "{named} is being deleted: create it again when it is gone"
@@ -126,9 +138,9 @@ impl<H: Hypervisor> Vms for VmHost<H> {
             }
             Some(record) if record.spec == spec => Ok(None),
             Some(_) => Err(Status::already_exists(format!(
-                "there is a machine {named} with another spec: delete it first, or use another name"
+                "there is a machine {named} with another spec: edit or delete it, or use another name"
             ))),
-            None => possible.map(|()| Some(Record::new(named, spec, now))),
+            None => possible.map(|()| Some(new)),
         };
         let answer = self
             .0
@@ -272,7 +284,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         placeholder::check_probe(&health_check)?;
         let content = format!("AddHealthCheck {health_check:?}");
         let exceptions = Arc::clone(&self.0.shared.health_check_addresses);
-        let answer = self.edit(name, change, content, move |record| {
+        let answer = self.configure(name, change, content, move |record| {
             let known = record.health_checks.iter();
             let mut known = known.map(|status| &status.check);
             if let Some(known) = known.find(|check| check.name == health_check.name) {
@@ -309,7 +321,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
     ) -> Result<RemoveHealthCheckResponse> {
         validate::name("health check", &health_check)?;
         let content = format!("RemoveHealthCheck {health_check}");
-        let answer = self.edit(name, change, content, move |record| {
+        let answer = self.configure(name, change, content, move |record| {
             let before = record.health_checks.len();
             record
                 .health_checks
@@ -328,7 +340,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
     ) -> Result<EnableHealthCheckResponse> {
         validate::name("health check", &health_check)?;
         let content = format!("EnableHealthCheck {health_check} {enabled}");
-        let answer = self.edit(name, change, content, move |record| {
+        let answer = self.configure(name, change, content, move |record| {
             let mut known = record.health_checks.iter_mut();
             let status = known
                 .find(|status| status.check.name == health_check)
@@ -361,7 +373,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
             validate::recovery(policy)?;
         }
         let content = format!("SetRecovery {policy:?}");
-        let answer = self.edit(name, change, content, move |record| {
+        let answer = self.configure(name, change, content, move |record| {
             let changed = record.recovery != policy;
             record.recovery = policy;
             if policy.is_none() {
@@ -502,6 +514,23 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         let (records, from) = (&self.0.shared.records, sender(cx.peer()));
         let has_it = records.end_migration(name, migration, from, forget).await?;
         Ok(EndMigrationResponse { has_it })
+    }
+
+    async fn edit(
+        &self,
+        name: String,
+        spec: VmSpec,
+        hardware: Hardware,
+        change: Change,
+    ) -> Result<EditResponse> {
+        let answer = edit::edit(&self.0.shared, name, spec, hardware, change);
+        changed_response!(EditResponse, answer.await?)
+    }
+
+    async fn get_hardware(&self, name: String) -> Result<GetHardwareResponse> {
+        validate::name("machine", &name)?;
+        let hardware = self.0.shared.records.get(&name)?.hardware();
+        Ok(GetHardwareResponse { hardware })
     }
 }
 

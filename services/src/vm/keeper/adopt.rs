@@ -69,11 +69,13 @@ impl<H: Hypervisor> Keeper<H> {
                 if record.life.state == VmState::Starting && record.process.is_none() => {}
             (Adoption::Gone(found), true) => {
                 tracing::warn!(machine = %self.id.name, found, "a machine has ended while the daemon was not running");
-                self.observe(Observation::Gone(Reason {
+                let reason = Reason {
                     cause: Cause::Lost,
                     message: format!("while the daemon of the node was not running: {found}"),
-                }))
-                .await;
+                };
+                if !self.start_after_reboot(&reason).await {
+                    self.observe(Observation::Gone(reason)).await;
+                }
             }
             (Adoption::Gone(_), false) => {}
             (Adoption::Unclear(found), active) => {

@@ -281,7 +281,9 @@ impl<H: Hypervisor> Keeper<H> {
         } else {
             // The guest ended before it was sent, or while the result was unknown.
             let lost = self.lost.take().unwrap_or_default();
-            self.handle_event(GuestEvent::Ended(lost)).await;
+            if !self.start_after_reboot(&lost).await {
+                self.handle_event(GuestEvent::Ended(lost)).await;
+            }
         }
     }
 

@@ -191,7 +191,13 @@ impl<H: Hypervisor> Keeper<H> {
 
     async fn launch(&mut self, record: &Record) {
         let launched = match self.check_disks(record) {
-            Ok(()) => self.shared.hypervisor.launch(&self.id, &record.spec).await,
+            Ok(()) => {
+                let (hypervisor, spec) = (&self.shared.hypervisor, &record.spec);
+                let hardware = hypervisor
+                    .hardware(&self.id, spec, &record.hardware())
+                    .await;
+                hypervisor.launch_with(&self.id, spec, &hardware).await
+            }
             Err(status) => Err(status),
         };
         let failed = match launched {
@@ -216,6 +222,20 @@ impl<H: Hypervisor> Keeper<H> {
         }
     }
 
+    /// Handles a machine without a process if the node was rebooted since the process was recorded. Returns whether that is the case.
+    pub(crate) async fn start_after_reboot(&self, reason: &Reason) -> bool {
+        let (record, shared) = (self.record(), &self.shared);
+        let process = record.process.as_ref();
+        let has_rebooted = process.is_some_and(|it| shared.hypervisor.has_rebooted_since(it));
+        if has_rebooted {
+            shared
+                .records
+                .start_after_reboot(&record, reason.clone())
+                .await;
+        }
+        has_rebooted
+    }
+
     /// Checks that no disk was lost since the machine was started last. The hypervisor would replace it by an empty one.
     fn check_disks(&self, record: &Record) -> Result<()> {
         let hypervisor = &self.shared.hypervisor;
@@ -232,8 +252,9 @@ impl<H: Hypervisor> Keeper<H> {
         )))
     }
 
-    /// Takes over a process and records it.
-    pub(crate) async fn take(&mut self, guest: H::Guest) {
+    /// Takes over a process and records it with its hardware.
+    pub(crate) async fn take(&mut self, mut guest: H::Guest) {
+        let hardware = guest.hardware().await;
         let process = guest.process().clone();
         self.shared
             .consoles
@@ -242,10 +263,18 @@ impl<H: Hypervisor> Keeper<H> {
         let record = self.record();
         let disks = self.shared.hypervisor.own_disks(&self.id, &record.spec);
         let disks = u32::try_from(disks.len()).unwrap_or_default();
+        let before = record.hardware().machine_type;
+        let hardware = hardware.or(&record.hardware());
+        if !before.is_empty() && before != hardware.machine_type {
+            tracing::warn!(machine = %self.id.name, before, now = hardware.machine_type, "the hypervisor does not support the machine type of a machine, which got another one: the memory of its earlier snapshots cannot be restored");
+        }
         self.shared
             .records
             .observe(&record, move |record, _| {
-                let changed = record.process.as_ref() != Some(&process) || record.disks != disks;
+                let changed = record.process.as_ref() != Some(&process)
+                    || record.disks != disks
+                    || record.hardware() != hardware;
+                record.set_hardware(hardware.clone());
                 record.process = Some(process.clone());
                 record.disks = disks;
                 changed
@@ -294,7 +323,13 @@ impl<H: Hypervisor> Keeper<H> {
         }
         match event {
             GuestEvent::Running => self.observe(Observation::Running).await,
-            GuestEvent::Paused(why) => self.observe(Observation::Paused(why)).await,
+            GuestEvent::Paused(why) => {
+                // The records may be on the same full disk, so the log does not wait for them.
+                if let Some(why) = &why {
+                    tracing::warn!(machine = %self.id.name, why, "the hypervisor has paused a machine");
+                }
+                self.observe(Observation::Paused(why)).await;
+            }
             GuestEvent::Ended(reason) => {
                 tracing::info!(machine = %self.id.name, ?reason, "a guest has ended");
                 self.lost = Some(reason.clone());

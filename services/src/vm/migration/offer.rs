@@ -29,6 +29,7 @@ pub(crate) fn read_record(sent: &TransferRecord) -> Result<Record> {
     let record: Record = database::decode(&sent.record, "what is offered")?;
     validate::name("machine", &record.name)?;
     validate::spec(&record.spec)?;
+    validate::hardware(&record.hardware())?;
     for status in &record.health_checks {
         validate::health_check(&status.check)?;
     }

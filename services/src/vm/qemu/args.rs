@@ -12,16 +12,21 @@ use blixard_rpc::{Result, Status};
 
 use super::{
     config::Accelerator,
+    cpu,
     disk::{Bases, base, image, writable},
-    system::{CONSOLE_LOG, socket},
+    system::{CONSOLE_LOG, memory_bytes, socket},
 };
 use crate::vm::{
-    api::{DiskFormat, ResetPolicy, VmSpec},
+    api::{DiskFormat, Hardware, Network, ResetPolicy, VmSpec},
     backend::{MachineId, OwnDisk, is_own_file},
 };
 
 /// Option whose value identifies the process of a machine.
 pub(crate) const UUID: &str = "-uuid";
+pub(crate) const CPU: &str = "-cpu";
+pub(crate) const NETWORK: &str = "-netdev";
+/// Start of the value of [`NETWORK`] for a guest with NAT.
+pub(crate) const NAT: &str = "user,id=net0,restrict=off";
 const MIB: u64 = 1 << 20;
 const LEAST_MEMORY: u64 = 16 * MIB;
 
@@ -35,7 +40,7 @@ pub(crate) fn check(spec: &VmSpec, images: &Path, bases: &Bases, comes: bool) ->
             spec.cpus
         )));
     }
-    let memory = memory();
+    let memory = memory_bytes();
     if spec.memory_bytes < LEAST_MEMORY
         || spec.memory_bytes > memory
         || !spec.memory_bytes.is_multiple_of(MIB)
@@ -74,7 +79,7 @@ pub(crate) fn check(spec: &VmSpec, images: &Path, bases: &Bases, comes: bool) ->
         let loaded: u64 = files.iter().map(size).sum();
         if loaded > spec.memory_bytes {
             return Err(Status::invalid_argument(format!(
-                "a kernel and its initrd of {loaded} bytes do not fit {} bytes of memory",
+                "a kernel and its initrd of {loaded} bytes do not fit {} bytes of memory: give the machine more memory",
                 spec.memory_bytes
             )));
         }
@@ -101,20 +106,45 @@ pub(crate) fn check(spec: &VmSpec, images: &Path, bases: &Bases, comes: bool) ->
     Ok(())
 }
 
+/// Checks the content of the files of a machine that is created or edited. A start does not repeat these checks, because a guest may write
+/// anything to its disks.
+pub(crate) fn check_content(spec: &VmSpec, images: &Path) -> Result<()> {
+    if let Some(boot) = &spec.kernel {
+        image::check_kernel(&image::find(images, &boot.kernel)?, &boot.kernel)?;
+    }
+    let mut seen: Vec<(PathBuf, bool)> = Vec::new();
+    for disk in spec.disks.iter().filter(|disk| disk.base.is_empty()) {
+        let path = image::find(images, &disk.image)?;
+        if disk.format == DiskFormat::Raw {
+            image::check_raw(&path, &disk.image)?;
+        }
+        if seen
+            .iter()
+            .any(|(other, read_only)| *other == path && !(*read_only && disk.read_only))
+        {
+            return Err(Status::invalid_argument(format!(
+                "the machine would write to the file {:?}, which is also another of its disks: name the file once, or copy it",
+                disk.image
+            )));
+        }
+        seen.push((path, disk.read_only));
+    }
+    Ok(())
+}
+
 /// Returns the arguments for a machine.
 ///
-/// For a guest from another node, `machine` is the machine type in which it ran there, and `come` contains the temporary paths of its
-/// disks.
+/// For a guest from another node, `come` contains the temporary paths of its disks.
 pub(crate) fn of(
     id: &MachineId,
     spec: &VmSpec,
     accelerator: Accelerator,
     images: &Path,
-    machine: Option<&str>,
+    hardware: &Hardware,
     bases: &Bases,
-    come: &[OwnDisk],
+    come: Option<&[OwnDisk]>,
 ) -> Result<Vec<OsString>> {
-    check(spec, images, bases, machine.is_some())?;
+    check(spec, images, bases, come.is_some())?;
     let mut arguments: Vec<OsString> = Vec::new();
     let mut add = |words: &[&str]| arguments.extend(words.iter().map(OsString::from));
     // The name of a machine contains neither a comma nor an equals sign.
@@ -122,14 +152,24 @@ pub(crate) fn of(
     add(&[UUID, &id.uuid.to_string()]);
     add(&["-nodefaults", "-no-user-config", "-display", "none", "-S"]);
     add(&["-sandbox", SANDBOX]);
-    add(&["-machine", machine.unwrap_or("q35")]);
-    if machine.is_some() {
+    match hardware.machine_type.as_str() {
+        "" => add(&["-machine", "q35"]),
+        machine_type => add(&["-machine", machine_type]),
+    }
+    if come.is_some() {
         add(&["-incoming", "defer"]);
     }
     match accelerator {
-        Accelerator::Kvm => add(&["-accel", "kvm", "-cpu", "host"]),
+        Accelerator::Kvm => add(&["-accel", "kvm", CPU, "host"]),
         // By default, QEMU uses up to 1 GiB for its cache of translated code.
-        _ => add(&["-accel", "tcg,tb-size=64", "-cpu", "qemu64"]),
+        _ => {
+            let model = cpu::option(&hardware.cpu_model).ok_or_else(|| {
+                Status::invalid_argument(
+                    "this node does not know the processor model: edit the machine",
+                )
+            })?;
+            add(&["-accel", "tcg,tb-size=64", CPU, model]);
+        }
     }
     add(&["-smp", &spec.cpus.to_string()]);
     add(&["-m", &format!("{}M", spec.memory_bytes / MIB)]);
@@ -159,7 +199,10 @@ pub(crate) fn of(
     let action = format!("reboot={reset},shutdown=pause,panic=pause");
     add(&["-action", &action]);
     for (index, disk) in spec.disks.iter().enumerate() {
-        let comes = come.iter().find(|own| own.index as usize == index);
+        let comes = come
+            .into_iter()
+            .flatten()
+            .find(|own| own.index as usize == index);
         let path = match comes.filter(|_| is_own_file(disk)) {
             Some(own) => own.file.clone(),
             None => bases.file(disk, images)?,
@@ -174,16 +217,22 @@ pub(crate) fn of(
         add(&["-blockdev", &node.to_string()]);
         add(&["-device", &format!("virtio-blk-pci,drive=disk{index}")]);
     }
-    if !spec.ports.is_empty() {
-        // Without `restrict`, the guest could reach every service on the loopback interface of the node.
-        let mut network = "user,id=net0,restrict=on".to_owned();
+    let has_nat = hardware.network == Network::Nat;
+    if has_nat || !spec.ports.is_empty() {
+        // Without `restrict`, the guest reaches every service on the loopback interface of the node.
+        let mut network = if has_nat {
+            NAT
+        } else {
+            "user,id=net0,restrict=on"
+        }
+        .to_owned();
         for port in &spec.ports {
             network.push_str(&format!(
                 ",hostfwd=tcp:127.0.0.1:{}-:{}",
                 port.node_port, port.guest_port
             ));
         }
-        add(&["-netdev", &network]);
+        add(&[NETWORK, &network]);
         add(&["-device", "virtio-net-pci,netdev=net0"]);
     }
     if let Some(kernel) = &spec.kernel {
@@ -227,14 +276,6 @@ pub(crate) fn files(spec: &VmSpec, images: &Path) -> Result<Vec<(String, PathBuf
     names
         .map(|name| Ok((name.clone(), image::find(images, name)?)))
         .collect()
-}
-
-/// Returns the memory of the node in bytes.
-pub(crate) fn memory() -> u64 {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kib.unwrap_or(0) * 1024
 }
 
 pub(crate) const SANDBOX: &str =

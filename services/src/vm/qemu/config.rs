@@ -56,7 +56,8 @@ impl QemuConfig {
 /// Executes the instructions of guests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accelerator {
-    /// KVM if a test guest runs with it, otherwise TCG. The result is kept until the node is rebooted.
+    /// KVM if a test guest runs with it, otherwise TCG. The test is repeated after a reboot, and when `/dev/kvm` appears or its
+    /// permissions change.
     Auto,
     /// The processor itself, through KVM in Linux.
     Kvm,

@@ -13,7 +13,7 @@ use std::{
 use blixard_rpc::{Result, Status};
 use tokio::{
     net::UnixStream,
-    sync::OnceCell,
+    sync::Mutex,
     time::{Instant, sleep},
 };
 use uuid::Uuid;
@@ -21,20 +21,25 @@ use uuid::Uuid;
 use super::{
     args,
     config::{Accelerator, QemuConfig},
-    disk::{Bases, WritableDisks, copy, image},
+    cpu,
+    disk::{Bases, WritableDisks, copy, image, saved},
     guest::{ConnectError, Form, ProcessInfo, QemuGuest},
-    probe,
+    machine_types::MachineTypes,
+    probe::{self, KvmDevice},
     snapshot::{self, Disks},
     system::{
-        LOG, Limit, Limits, Process, SHELL, append_to_file, failed_in, private_command, process,
-        remove_file, socket,
+        LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id, failed_in, memory_bytes,
+        private_command, process, remove_file, socket,
     },
 };
 use crate::{
     disk_space::free_bytes,
     redb_recovery,
     vm::{
-        api::{ResetPolicy, Snapshot, TransferDisk, TransferFile, VmProcess, VmSpec},
+        api::{
+            DiskFormat, Hardware, Network, ResetPolicy, Snapshot, TransferDisk, TransferFile,
+            VmProcess, VmSpec,
+        },
         backend::{
             Adoption, Guest, GuestEvent, Heard, Hypervisor, MachineId, OwnDisk, SnapshotWork,
         },
@@ -45,7 +50,9 @@ use crate::{
 #[derive(Debug)]
 pub struct Qemu {
     config: QemuConfig,
-    accelerator: OnceCell<Accelerator>,
+    /// Result of the last detection. The lock is held during a detection, so that other callers wait for its result.
+    accelerator: Mutex<Option<(KvmDevice, Accelerator)>>,
+    machine_types: MachineTypes,
     /// Whether a test guest has run since the last failure.
     ran: AtomicBool,
     limits: Limits,
@@ -76,24 +83,31 @@ impl Qemu {
         probe::end_left_over(&config.run);
         Ok(Self {
             config,
-            accelerator: OnceCell::new(),
+            accelerator: Mutex::new(None),
+            machine_types: MachineTypes::default(),
             ran: AtomicBool::new(false),
             limits: Limits::default(),
         })
     }
 
-    /// Returns the accelerator that runs the guests.
+    /// Returns the accelerator with which machines are started now. Running machines keep their accelerator.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if QEMU is not installed or cannot run a guest. The message says what to do.
     pub async fn accelerator(&self) -> Result<Accelerator> {
-        let found = self.accelerator.get_or_try_init(|| async {
-            match self.config.accelerator {
-                Accelerator::Auto => probe::accelerator(&self.config, &self.limits.checks).await,
-                accelerator => Ok(accelerator),
-            }
-        });
-        found.await.copied()
+        if self.config.accelerator != Accelerator::Auto {
+            return Ok(self.config.accelerator);
+        }
+        let mut known = self.accelerator.lock().await;
+        let device = KvmDevice::now();
+        if let Some((then, accelerator)) = &*known
+            && *then == device
+        {
+            return Ok(*accelerator);
+        }
+        let found = probe::accelerator(&self.config, &self.limits.checks, &device).await?;
+        *known = Some((device, found));
+        Ok(found)
     }
 
     fn own(&self, id: &MachineId) -> WritableDisks<'_> {
@@ -157,20 +171,31 @@ impl Qemu {
         })
     }
 
-    async fn start(&self, id: &MachineId, spec: &VmSpec, form: Option<&str>) -> Result<QemuGuest> {
-        if form.is_none() {
+    /// Starts a process. If `comes` is set, the process waits for a guest from another node.
+    async fn start(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        hardware: &Hardware,
+        comes: bool,
+    ) -> Result<QemuGuest> {
+        if !comes {
             self.own(id).settle(spec)?;
         }
         self.check_not_written(spec)?;
         let accelerator = self.accelerator().await?;
-        let machine = form.map(|form| Form::read(form, accelerator)).transpose()?;
         let bases = Bases::of(spec, self.config.bases.as_ref()).await?;
         let images = &self.config.images;
-        let comes = match machine {
-            Some(_) => self.own(id).places(spec)?,
-            None => Vec::new(),
-        };
-        let arguments = args::of(id, spec, accelerator, images, machine, &bases, &comes)?;
+        let places = comes.then(|| self.own(id).places(spec)).transpose()?;
+        let arguments = args::of(
+            id,
+            spec,
+            accelerator,
+            images,
+            hardware,
+            &bases,
+            places.as_deref(),
+        )?;
         let folder = self.folder(id.uuid);
         let lock = self.alone(id).await?;
         snapshot::check_whole(&folder)?;
@@ -226,6 +251,7 @@ impl Qemu {
                 )))
             }
             Err(ConnectError::Ended(why)) => {
+                self.machine_types.forget();
                 // The cause may be that the program does not exist, or that it does not start at all.
                 probe::starts(&self.config, &self.limits.checks).await?;
                 Err(Status::unavailable(why))
@@ -314,7 +340,11 @@ impl Hypervisor for Qemu {
     async fn check(&self, spec: &VmSpec, comes: bool) -> Result<()> {
         self.check_not_written(spec)?;
         let bases = Bases::of(spec, self.config.bases.as_ref()).await?;
-        args::check(spec, &self.config.images, &bases, comes)
+        args::check(spec, &self.config.images, &bases, comes)?;
+        match comes {
+            true => Ok(()),
+            false => args::check_content(spec, &self.config.images),
+        }
     }
 
     /// Runs a test guest once. After that, it is enough that the program starts.
@@ -333,7 +363,7 @@ impl Hypervisor for Qemu {
 
     /// Reserves one eighth of the memory of the node for the system, but at most 1 GiB.
     fn memory_bytes(&self) -> u64 {
-        let all = args::memory();
+        let all = memory_bytes();
         all - (all / 8).min(1 << 30)
     }
 
@@ -346,7 +376,51 @@ impl Hypervisor for Qemu {
     }
 
     async fn launch(&self, id: &MachineId, spec: &VmSpec) -> Result<QemuGuest> {
-        self.start(id, spec, None).await
+        let hardware = self.hardware(id, spec, &Hardware::default()).await;
+        self.launch_with(id, spec, &hardware).await
+    }
+
+    /// A machine of 0.1.0 has no recorded hardware. It gets the machine type of its latest snapshot with memory, if it has one. The
+    /// default processor can continue such a snapshot, because it has all features of the other models.
+    async fn hardware(&self, id: &MachineId, spec: &VmSpec, wanted: &Hardware) -> Hardware {
+        let mut hardware = wanted
+            .clone()
+            .or(&Hardware::default().with_network(Network::Isolated));
+        let types = self
+            .machine_types
+            .list(&self.config.binary, &self.limits.lists)
+            .await;
+        if hardware.machine_type.is_empty() {
+            // The first disk contains the memory.
+            let first = self.own(id).disks(spec).into_iter().next();
+            let first = first.filter(|disk| disk.format == DiskFormat::Qcow2);
+            let saved = first.and_then(|disk| saved::machine_type(&disk.file));
+            if let Some(saved) = saved.filter(|saved| types.contains(saved)) {
+                hardware.machine_type = saved;
+            }
+        }
+        if let Some(default) = types.first()
+            && !types.contains(&hardware.machine_type)
+        {
+            hardware.machine_type.clone_from(default);
+        }
+        if cpu::option(&hardware.cpu_model).is_none() {
+            cpu::DEFAULT.clone_into(&mut hardware.cpu_model);
+        }
+        hardware
+    }
+
+    async fn launch_with(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        hardware: &Hardware,
+    ) -> Result<QemuGuest> {
+        self.start(id, spec, hardware, false).await
+    }
+
+    fn has_rebooted_since(&self, process: &VmProcess) -> bool {
+        process.boot_id != boot_id()
     }
 
     async fn receive(
@@ -356,8 +430,9 @@ impl Hypervisor for Qemu {
         form: &str,
         disks: &[TransferDisk],
     ) -> Result<QemuGuest> {
+        let hardware = Form::read(form, self.accelerator().await?)?;
         self.own(id).begin(spec, disks)?;
-        let mut guest = self.start(id, spec, Some(form)).await?;
+        let mut guest = self.start(id, spec, &hardware, true).await?;
         let disks: Vec<u32> = disks.iter().map(|disk| disk.index).collect();
         if let Err(status) = guest.give_disks(&disks).await {
             guest.kill();
@@ -441,7 +516,7 @@ impl Hypervisor for Qemu {
                 Some(self.alone(id).await?)
             }
         };
-        disks.work(name, work, guest).await
+        disks.work(spec, name, work, guest).await
     }
 
     async fn back_up(

@@ -3,6 +3,7 @@
 
 use std::{
     fs,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -24,21 +25,34 @@ use super::{
 /// A test guest of a few hundred bytes. It prints `READY`, and `PONG` after it has received a `p`. Its source is next to the file.
 pub(crate) const GUEST: &[u8] = include_bytes!("../../../guest/nano.elf");
 
-/// Returns the accelerator that was detected since the node was booted, or detects it now.
-pub(crate) async fn accelerator(config: &QemuConfig, limit: &Limit) -> Result<Accelerator> {
+/// State of `/dev/kvm`. The accelerator is detected again when it changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KvmDevice(Option<String>);
+
+impl KvmDevice {
+    /// Describes the device, if the daemon can open it.
+    pub(crate) fn now() -> Self {
+        let opened = fs::File::options().read(true).write(true).open("/dev/kvm");
+        let found = opened.and_then(|device| device.metadata()).ok();
+        Self(found.map(|it| format!("{}:{:o}:{}:{}", it.ino(), it.mode(), it.uid(), it.gid())))
+    }
+}
+
+/// Returns the accelerator that was detected with this device since the node was booted, or detects it now.
+pub(crate) async fn accelerator(
+    config: &QemuConfig,
+    limit: &Limit,
+    device: &KvmDevice,
+) -> Result<Accelerator> {
     let note = config.run.join(NOTE);
-    let boot = boot_id().unwrap_or_default();
+    let key = format!("{} {}", boot_id(), device.0.as_deref().unwrap_or("none"));
     let known = fs::read_to_string(&note).unwrap_or_default();
-    match known.strip_prefix(boot.as_str()).map(str::trim) {
+    match known.strip_prefix(key.as_str()).map(str::trim) {
         Some("kvm") => return Ok(Accelerator::Kvm),
         Some("tcg") => return Ok(Accelerator::Tcg),
         _ => {}
     }
-    let kvm = fs::File::options()
-        .read(true)
-        .write(true)
-        .open("/dev/kvm")
-        .is_ok();
+    let kvm = device.0.is_some();
     let mut found = None;
     if kvm && runs(config, limit, "kvm", KVM_PATIENCE).await?.is_none() {
         found = Some((Accelerator::Kvm, "kvm"));
@@ -56,8 +70,16 @@ pub(crate) async fn accelerator(config: &QemuConfig, limit: &Limit) -> Result<Ac
     }
     let (accelerator, name) = found.unwrap_or((Accelerator::Tcg, "tcg"));
     // If the result cannot be stored, it is detected again next time.
-    let _ = write_file(&note, format!("{boot} {name}\n").as_bytes());
-    tracing::info!(accelerator = name, "guests run");
+    let _ = write_file(&note, format!("{key} {name}\n").as_bytes());
+    match (accelerator, kvm) {
+        (Accelerator::Kvm, _) => tracing::info!("machines are started with KVM"),
+        (_, true) => tracing::warn!(
+            "machines are emulated, which is slow, because a test guest does not run with KVM"
+        ),
+        (_, false) => tracing::warn!(
+            "machines are emulated, which is slow, because /dev/kvm cannot be opened: load the module of KVM, and add the user of the node to the group kvm"
+        ),
+    }
     Ok(accelerator)
 }
 
@@ -165,6 +187,6 @@ async fn runs(
 
 const NOTE: &str = "accelerator";
 const KERNEL: &str = "probe.elf";
-/// The result is kept until the node is rebooted. The time must be long enough that a busy node is not taken for a node without KVM.
+/// The result is usually kept until the node is rebooted. The time must be long enough that a busy node is not taken for a node without KVM.
 const KVM_PATIENCE: Duration = Duration::from_secs(15);
 const TCG_PATIENCE: Duration = Duration::from_secs(20);

@@ -5,6 +5,9 @@
 //!
 //! Several disks cannot be restored atomically. If restoring is interrupted, the disks are inconsistent, and the machine must not be
 //! started.
+//!
+//! QEMU reverts the disks before it loads the memory, which can fail after any change of QEMU or of the hardware. Unless the same process
+//! has created the snapshot, the current state is therefore saved first, and is loaded again after a failure.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +25,8 @@ use tokio::process::Command;
 use super::{
     disk::{base, image},
     guest::QemuGuest,
-    system::{Limit, create_file, not_spawned, remove_file},
+    origin::Origin,
+    system::{LOG, Limit, create_file, not_spawned, remove_file, tail},
 };
 use crate::{
     disk_space::{self, not_written},
@@ -114,12 +118,14 @@ impl<'a> Disks<'a> {
             // Keep the entry of the first disk, which contains the memory.
             all = Some(found);
         }
-        Ok(all.unwrap_or_default().into_values().collect())
+        let all = all.unwrap_or_default().into_values();
+        Ok(all.filter(|snapshot| snapshot.name != UNDO).collect())
     }
 
     /// Creates, restores or deletes a snapshot. Returns whether that changed anything.
     pub(crate) async fn work(
         &self,
+        spec: &VmSpec,
         name: &str,
         work: SnapshotWork,
         guest: Option<&mut QemuGuest>,
@@ -129,8 +135,11 @@ impl<'a> Disks<'a> {
                 "the name of a snapshot needs at least one character that is not a digit, because QEMU would take it for an id",
             ));
         }
+        if work == SnapshotWork::Delete {
+            Origin::forget(self.folder, name);
+        }
         match (work, guest) {
-            (work, Some(guest)) => self.work_with(guest, name, work).await,
+            (work, Some(guest)) => self.work_with(guest, spec, name, work).await,
             (SnapshotWork::Create, None) => self.create(name).await,
             (SnapshotWork::Restore, None) => self.restore(name).await.map(|()| true),
             (SnapshotWork::Delete, None) => self.delete(name).await,
@@ -141,21 +150,21 @@ impl<'a> Disks<'a> {
     async fn work_with(
         &self,
         guest: &mut QemuGuest,
+        spec: &VmSpec,
         name: &str,
         work: SnapshotWork,
     ) -> Result<bool> {
-        let nodes: Vec<&str> = self.disks.iter().map(|disk| &*disk.node).collect();
-        let disks = json!({ "tag": name, "devices": nodes });
-        let mut all = disks.clone();
-        all["vmstate"] = nodes[0].into();
         let known = self.list().await?.into_iter().find(|it| it.name == name);
         match (work, known) {
             (SnapshotWork::Create, Some(_)) => return Ok(false),
             (SnapshotWork::Create, None) => {
-                if self.any_has(name).await? {
-                    guest.job("snapshot-delete", disks).await?;
+                let origin = Origin::of(guest, spec).await?;
+                self.save(guest, name).await?;
+                if let Ok(mut found) = self.of_one(&self.disks[0]).await
+                    && let Some(snapshot) = found.remove(name)
+                {
+                    origin.note(self.folder, &snapshot);
                 }
-                guest.job("snapshot-save", all).await?;
             }
             (SnapshotWork::Restore, None) => return Err(missing(name)),
             (
@@ -168,9 +177,15 @@ impl<'a> Disks<'a> {
                     "the snapshot {name} was created while the machine did not run, and has no memory: stop the machine first"
                 )));
             }
-            (SnapshotWork::Restore, Some(_)) => {
+            (SnapshotWork::Restore, Some(snapshot)) => {
+                if !Origin::of(guest, spec)
+                    .await?
+                    .check(self.folder, &snapshot)?
+                {
+                    return self.restore_or_undo(guest, name).await.map(|()| true);
+                }
                 self.begin_restoring(name)?;
-                let loaded = guest.job("snapshot-load", all).await;
+                let loaded = self.job(guest, LOAD, name).await;
                 guest.forget_agent();
                 // QEMU loads the memory after all disks, so the disks are consistent when this error occurs.
                 let is_whole = |status: &Status| status.message().contains("loading VM state");
@@ -183,10 +198,83 @@ impl<'a> Disks<'a> {
                 if !self.any_has(name).await? {
                     return Ok(false);
                 }
-                guest.job("snapshot-delete", disks).await?;
+                self.job(guest, DELETE, name).await?;
             }
         }
         Ok(true)
+    }
+
+    /// Restores a snapshot that QEMU may be unable to load. After a failure, the guest continues with its previous memory and disks.
+    async fn restore_or_undo(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {
+        // Otherwise the guest would write to its disks between the two jobs.
+        let runs = guest.command("query-status").await?["running"] == true;
+        guest.command("stop").await?;
+        let restored = match self.save(guest, UNDO).await {
+            Ok(()) => self.load_or_undo(guest, name).await,
+            Err(status) => Err(Status::new(
+                status.code(),
+                format!(
+                    "the current state cannot be saved for the case that the restore fails, so nothing was changed: {}",
+                    status.message()
+                ),
+            )),
+        };
+        // If QEMU does not answer, the keeper finds out. The next restore replaces a snapshot that remains.
+        let _ = self.job(guest, DELETE, UNDO).await;
+        if runs {
+            let _ = guest.command("cont").await;
+        }
+        restored
+    }
+
+    async fn load_or_undo(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {
+        self.begin_restoring(name)?;
+        let log = self.folder.join(LOG);
+        let log_bytes = || fs::metadata(&log).map_or(0, |found| found.len());
+        let before = log_bytes();
+        let Err(status) = self.job(guest, LOAD, name).await else {
+            guest.forget_agent();
+            return self.end_restoring();
+        };
+        // QEMU writes the cause only to its log.
+        let said = tail(&log, log_bytes().saturating_sub(before).min(MAX_SAID_BYTES));
+        let said = String::from_utf8_lossy(&said.unwrap_or_default()).into_owned();
+        let why = said.lines().next().unwrap_or_else(|| status.message());
+        let why = format!("QEMU cannot load the memory of the snapshot {name} ({why})");
+        let result = if self.job(guest, LOAD, UNDO).await.is_ok() {
+            "nothing was changed: edit the machine to match the snapshot, or stop it to restore only its disks"
+        } else {
+            guest.kill_with(format!("{why}, and has ended")).await;
+            self.apply(UNDO).await?;
+            self.delete(UNDO).await?;
+            "the guest has ended, but its disks are unchanged: start the machine"
+        };
+        self.end_restoring()?;
+        Err(Status::failed_precondition(format!("{why}; {result}")))
+    }
+
+    /// Saves the disks and the memory. An interrupted attempt may have left the snapshot on some of the disks.
+    async fn save(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {
+        if self.any_has(name).await? {
+            self.job(guest, DELETE, name).await?;
+        }
+        self.job(guest, SAVE, name).await
+    }
+
+    async fn job(&self, guest: &mut QemuGuest, job: &str, name: &str) -> Result<()> {
+        let nodes: Vec<&str> = self.disks.iter().map(|disk| &*disk.node).collect();
+        let mut arguments = json!({ "tag": name, "devices": nodes });
+        if job != DELETE {
+            arguments["vmstate"] = nodes[0].into();
+        }
+        guest.job(job, arguments).await
+    }
+
+    async fn apply(&self, name: &str) -> Result<()> {
+        for disk in &self.disks {
+            self.snapshot(disk, "-a", name).await?;
+        }
+        Ok(())
     }
 
     async fn any_has(&self, name: &str) -> Result<bool> {
@@ -220,6 +308,10 @@ impl<'a> Disks<'a> {
         if !self.has(name).await? {
             return Err(missing(name));
         }
+        // No disk must be restored if another one is in use. A single disk is restored atomically.
+        for disk in self.disks.iter().filter(|_| self.disks.len() > 1) {
+            self.check_writable(disk).await?;
+        }
         let was_whole = check_whole(self.folder).is_ok();
         self.begin_restoring(name)?;
         for (done, disk) in self.disks.iter().enumerate() {
@@ -232,6 +324,15 @@ impl<'a> Disks<'a> {
             }
         }
         self.end_restoring()
+    }
+
+    /// Checks that a disk can be opened for writing, by deleting a snapshot that is not needed and usually does not exist.
+    async fn check_writable(&self, disk: &SnapshotDisk) -> Result<()> {
+        let mut delete = self.command(disk, &["snapshot", "-d", UNDO])?;
+        match self.limit.complete(&mut delete).await {
+            Ok(output) if !String::from_utf8_lossy(&output.stderr).contains(NOT_OPENED) => Ok(()),
+            failed => self.result(disk, failed).map(drop),
+        }
     }
 
     /// Records on disk that the disks may be inconsistent. A single disk is always consistent.
@@ -324,12 +425,13 @@ impl<'a> Disks<'a> {
             return Ok(output.stdout);
         }
         let said = String::from_utf8_lossy(&output.stderr);
+        if said.contains("\" lock") || said.contains("Failed to lock") {
+            return Err(Status::failed_precondition(format!(
+                "another process uses the disk {name:?}: stop that process or its machine"
+            )));
+        }
         let said = said.lines().last().unwrap_or("it does not say why");
-        let (code, hint) = if said.contains("lock") {
-            (Code::FailedPrecondition, ": another process uses it")
-        } else {
-            not_written(said.contains("No space left"))
-        };
+        let (code, hint) = not_written(said.contains("No space left"));
         Err(Status::new(
             code,
             format!("the disk {name:?}: {said}{hint}"),
@@ -357,6 +459,17 @@ fn not_noted(folder: &Path, error: &io::Error) -> Status {
 /// Name of a file that exists while disks are being restored. It contains the name of the snapshot.
 pub(crate) const RESTORING: &str = "restoring";
 
+/// Name of the snapshot with the state before a restore. Callers cannot use this name, because it contains a dot.
+const UNDO: &str = "blixard.undo";
+const SAVE: &str = "snapshot-save";
+const LOAD: &str = "snapshot-load";
+const DELETE: &str = "snapshot-delete";
+/// Part of the message of `qemu-img` if it has not touched a disk.
+const NOT_OPENED: &str = "Could not open";
+const MAX_SAID_BYTES: u64 = 1024;
+
 fn missing(name: &str) -> Status {
-    Status::not_found(format!("it has no snapshot {name}"))
+    Status::not_found(format!(
+        "it has no snapshot {name}: choose one from the list of its snapshots"
+    ))
 }

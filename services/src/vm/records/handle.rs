@@ -22,8 +22,11 @@ use super::{
     writer::{Edit, EditFn, Writer, blocking},
 };
 use crate::vm::{
-    api::{Change, Migration, MigrationPhase, Vm, VmMoved, WatchResponse},
-    machine::Observation,
+    api::{
+        Change, DesiredState, Migration, MigrationPhase, Reason, Vm, VmMoved, VmState,
+        WatchResponse,
+    },
+    machine::{Observation, Request},
 };
 
 /// Maximum number of machines on a node.
@@ -203,6 +206,42 @@ impl Records {
             changed
         })
         .await
+    }
+
+    /// Records that the process of a machine ended with a reboot of the node, and starts the machine if it should run. Both changes are in
+    /// one commit, so that another power failure cannot separate them.
+    pub(crate) async fn start_after_reboot(&self, of: &Record, reason: Reason) {
+        let memory_bytes = self.memory_bytes;
+        self.retry_edit(of, move |draft, record| {
+            let mut record = record.clone();
+            let (policy, now) = (record.recovery, draft.now);
+            let should_run = record.life.desired == DesiredState::Running;
+            let gone = Observation::Gone(reason.clone());
+            if !record.life.observe(gone, policy.as_ref(), now) {
+                return false;
+            }
+            let mut starts = should_run && record.life.state == VmState::Failed;
+            // The node may have less memory than before.
+            if starts && let Err(status) = draft.has_memory(&record, memory_bytes) {
+                starts = false;
+                record.life.recover_at = None;
+                record.life.reason = Some(Reason {
+                    cause: reason.cause,
+                    message: format!("{}; {}", reason.message, status.message()),
+                });
+            }
+            record.tidy();
+            draft.put(record.clone());
+            if starts && record.life.request(Request::Start, now).is_ok() {
+                record.life.reason = Some(Reason {
+                    cause: reason.cause,
+                    message: "it was running when the node was rebooted".to_owned(),
+                });
+                draft.put(record);
+            }
+            true
+        })
+        .await;
     }
 
     /// Removes the record of a machine. Retries until the removal is on disk.
@@ -501,7 +540,9 @@ fn too_many() -> Status {
 }
 
 pub(crate) fn missing(name: &str) -> Status {
-    Status::not_found(format!("this node has no machine {name}"))
+    Status::not_found(format!(
+        "this node has no machine {name}: check the name, or create the machine"
+    ))
 }
 
 const EDITS_QUEUED: usize = 256;

@@ -7,8 +7,8 @@ use uuid::Uuid;
 
 use crate::vm::{
     api::{
-        Cause, DesiredState, HealthCheckStatus, Migration, MigrationMode, MigrationPhase, Reason,
-        RecoveryPolicy, Vm, VmHealth, VmProcess, VmSpec, VmState,
+        Cause, DesiredState, Hardware, HealthCheckStatus, Migration, MigrationMode, MigrationPhase,
+        Network, Reason, RecoveryPolicy, Vm, VmHealth, VmProcess, VmSpec, VmState,
     },
     backend::MachineId,
     machine::{Life, Observation},
@@ -33,6 +33,11 @@ pub(crate) struct Record {
     /// Number of disks that the machine writes to, counted when its process was started last. If some of them are missing later, they were
     /// lost.
     pub(crate) disks: u32,
+    /// Versioned machine type. Nodes of 0.1.0 drop this field and the next two.
+    machine_type: String,
+    /// Processor model without KVM.
+    cpu_model: String,
+    network: Network,
 }
 
 impl Record {
@@ -51,7 +56,27 @@ impl Record {
             process: None,
             heard: Vec::new(),
             disks: 0,
+            machine_type: String::new(),
+            cpu_model: String::new(),
+            network: Network::Unspecified,
         }
+    }
+
+    pub(crate) fn hardware(&self) -> Hardware {
+        Hardware {
+            machine_type: self.machine_type.clone(),
+            cpu_model: self.cpu_model.clone(),
+            network: match self.network {
+                Network::Unspecified => Network::Isolated,
+                network => network,
+            },
+        }
+    }
+
+    pub(crate) fn set_hardware(&mut self, hardware: Hardware) {
+        self.machine_type = hardware.machine_type;
+        self.cpu_model = hardware.cpu_model;
+        self.network = hardware.network;
     }
 
     /// Creates the record of a machine that is being received from another node.
@@ -74,6 +99,10 @@ impl Record {
             .then(|| Self {
                 life,
                 process: self.process.clone(),
+                // A node of 0.1.0 sends no hardware. This node has read it from the process that received the guest.
+                machine_type: self.machine_type.clone(),
+                cpu_model: self.cpu_model.clone(),
+                network: self.network,
                 // Versions must not decrease when a machine moves.
                 version: sent.version.max(self.version),
                 ..sent

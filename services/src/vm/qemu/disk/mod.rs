@@ -3,6 +3,7 @@
 pub(crate) mod base;
 mod copy;
 pub(crate) mod image;
+pub(crate) mod saved;
 pub(crate) mod writable;
 
 pub(crate) use base::{Bases, FindBase, node_name};

@@ -15,9 +15,12 @@ use tokio::{
 };
 
 use super::{
-    super::system::{
-        CONSOLE, CONSOLE_LOG, DISKS, LOG, Process, WIRE, active_timeout, connect_to, listen_at,
-        trim,
+    super::{
+        args, cpu,
+        system::{
+            CONSOLE, CONSOLE_LOG, DISKS, LOG, Process, WIRE, active_timeout, connect_to, listen_at,
+            process, trim,
+        },
     },
     agent::QemuAgent,
     connect::{ConnectError, POLL, ProcessInfo, connect, console, how_it_ended, open_qmp},
@@ -25,7 +28,7 @@ use super::{
     qmp::{ANSWER_TIMEOUT, Qmp},
 };
 use crate::vm::{
-    api::{Cause, Reason, VmProcess, VmSpec},
+    api::{Cause, Hardware, Network, Reason, VmProcess, VmSpec},
     backend::{Agent, CONSOLE_KEPT_BYTES, Console, Guest, GuestEvent, GuestState, Heard},
 };
 
@@ -44,8 +47,10 @@ pub struct QemuGuest {
     trim: Instant,
     /// Reason that the guest gave for its end. It is reported again when the process ends.
     ended: Option<Reason>,
-    /// Disk error for which QEMU is about to pause the guest.
-    disk_error: Option<String>,
+    /// Whether QEMU has paused the guest, and was not yet asked why.
+    is_pause_unexplained: bool,
+    /// Whether the guest is being sent. QEMU does not answer while it sends the rest of a paused guest.
+    is_outgoing: bool,
     /// Time at which the guest was paused last.
     held: Option<SystemTime>,
     /// Whether the guest is still being received from another process.
@@ -95,7 +100,8 @@ impl QemuGuest {
             reconnect_at: now + RECONNECT_DELAY,
             trim: now + TRIM,
             ended: None,
-            disk_error: None,
+            is_pause_unexplained: false,
+            is_outgoing: false,
             held: None,
             is_incoming: false,
             is_unreported: false,
@@ -173,6 +179,36 @@ impl QemuGuest {
         &mut self.copy_error
     }
 
+    /// Returns the hardware and the accelerator of the process, which another release may have started.
+    pub(crate) async fn read_form(&mut self) -> Result<Form> {
+        let machine = json!({ "path": "/machine", "property": "type" });
+        let machine = self.command_with("qom-get", machine).await?;
+        let machine = machine.as_str().unwrap_or_default();
+        let kvm = self.command("query-kvm").await?;
+        let argument = |option| process::argument(self.process.identity().pid, option);
+        let model = argument(args::CPU).and_then(|option| cpu::model(&option));
+        let has_nat = argument(args::NETWORK).is_some_and(|it| it.starts_with(args::NAT));
+        let hardware = Hardware::default()
+            .with_machine_type(machine.trim_end_matches("-machine"))
+            .with_cpu_model(model.unwrap_or_default())
+            .with_network(if has_nat {
+                Network::Nat
+            } else {
+                Network::Isolated
+            });
+        Ok(Form {
+            hardware,
+            kvm: kvm["enabled"].as_bool().unwrap_or(false),
+        })
+    }
+
+    /// Kills the process, and waits until it has released its disks.
+    pub(crate) async fn kill_with(&mut self, message: String) {
+        self.end(Cause::Killed, message);
+        self.process.kill();
+        self.process.ended().await;
+    }
+
     pub(crate) fn folder(&self) -> PathBuf {
         self.place.folder.clone()
     }
@@ -189,15 +225,13 @@ impl QemuGuest {
         let data = &event["data"];
         let text = |key: &str| data[key].as_str().unwrap_or_default().to_owned();
         match event["event"].as_str()? {
-            "RESUME" => {
-                // The guest continues, so the error was resolved.
-                self.disk_error = None;
-                Some(GuestEvent::Running)
-            }
+            "RESUME" => Some(GuestEvent::Running),
             // QEMU also pauses a guest that has ended. Only report the end.
             "STOP" if self.ended.is_none() => {
                 self.held = Some(SystemTime::now());
-                Some(GuestEvent::Paused(self.disk_error.take()))
+                // `BLOCK_IO_ERROR` does not tell whether a disk is the cause. Since version 10, QEMU delays or drops that event.
+                self.is_pause_unexplained = !self.is_outgoing;
+                self.is_outgoing.then_some(GuestEvent::Paused(None))
             }
             "MIGRATION" => match data["status"].as_str()? {
                 "completed" if self.is_incoming => {
@@ -216,16 +250,6 @@ impl QemuGuest {
             }
             "BLOCK_JOB_READY" => Some(GuestEvent::Copied),
             "BLOCK_JOB_COMPLETED" if Self::is_copy_error(event) => Some(GuestEvent::NotSent),
-            // Other errors are reported to the guest, which continues.
-            "BLOCK_IO_ERROR" if data["action"] == "stop" => {
-                self.disk_error = Some(format!(
-                    "disk {}: {} failed: {}; fix the disk, then resume the machine",
-                    text("node-name"),
-                    text("operation"),
-                    text("reason")
-                ));
-                None
-            }
             "GUEST_PANICKED" => {
                 Some(self.end(Cause::GuestPanic, "the guest reported a panic".to_owned()))
             }
@@ -306,15 +330,12 @@ impl Guest for QemuGuest {
     }
 
     async fn form(&mut self) -> Result<String> {
-        let machine = json!({ "path": "/machine", "property": "type" });
-        let machine = self.command_with("qom-get", machine).await?;
-        let machine = machine.as_str().unwrap_or_default();
-        let kvm = self.command("query-kvm").await?;
-        let form = Form {
-            machine: machine.trim_end_matches("-machine").to_owned(),
-            kvm: kvm["enabled"].as_bool().unwrap_or(false),
-        };
-        Ok(form.write())
+        Ok(self.read_form().await?.write())
+    }
+
+    async fn hardware(&mut self) -> Hardware {
+        let form = self.read_form().await;
+        form.map(|form| form.hardware).unwrap_or_default()
     }
 
     async fn copy_disk(
@@ -349,6 +370,7 @@ impl Guest for QemuGuest {
             "downtime-limit": DOWNTIME.as_millis() as u64,
         });
         self.command_with("migrate-set-parameters", limits).await?;
+        self.is_outgoing = true;
         let listener = listen_at(&self.place.folder, WIRE).map_err(failed)?;
         let to = json!({ "uri": format!("unix:{WIRE}") });
         self.command_with("migrate", to).await?;
@@ -360,6 +382,7 @@ impl Guest for QemuGuest {
     }
 
     async fn stay(&mut self) -> Result<Option<String>> {
+        self.is_outgoing = false;
         let sent = self.command("query-migrate").await?;
         let why = match sent["status"].as_str() {
             Some("failed") => Some(
@@ -443,15 +466,19 @@ impl Guest for QemuGuest {
                 "a snapshot could not be loaded completely: start the machine, with its disks from the snapshot",
             ),
             "internal-error" => self.has_ended(Cause::Killed, "QEMU cannot run it: internal-error"),
-            "io-error" => {
-                GuestState::Paused(Some("a disk failed; fix it, then resume the machine".to_owned()))
-            }
+            "io-error" => GuestState::Paused(Some(self.disk_error().await)),
             _ => GuestState::Paused(None),
         }
     }
 
     async fn event(&mut self) -> GuestEvent {
         loop {
+            // If this is cancelled, the next call asks again.
+            if self.is_pause_unexplained {
+                let why = self.cause_of_pause().await;
+                self.is_pause_unexplained = false;
+                return GuestEvent::Paused(why);
+            }
             if self.is_unreported
                 && let Some(event) = self.report_state().await
             {
@@ -509,6 +536,29 @@ impl Guest for QemuGuest {
 }
 
 impl QemuGuest {
+    /// Returns the reason if QEMU has paused the guest because of a disk. The end of a guest has an event of its own.
+    async fn cause_of_pause(&mut self) -> Option<String> {
+        let status = self.command("query-status").await.ok()?;
+        match status["status"] == "io-error" {
+            true => Some(self.disk_error().await),
+            false => None,
+        }
+    }
+
+    /// Describes the disk error for which QEMU has paused the guest.
+    async fn disk_error(&mut self) -> String {
+        let disks = self.command("query-block").await.unwrap_or_default();
+        let mut disks = disks.as_array().into_iter().flatten().enumerate();
+        let failed = disks.find_map(|(index, disk)| match disk["io-status"].as_str()? {
+            "nospace" => Some(format!(
+                "its disk {index} cannot be written, because the disk of the node is full: make room, then resume the machine"
+            )),
+            "failed" => Some(format!("its disk {index} failed: fix it, then resume the machine")),
+            _ => None,
+        });
+        failed.unwrap_or_else(|| "a disk failed: fix it, then resume the machine".to_owned())
+    }
+
     /// Reconnects to a process that did not answer, for example because it was stopped or was waiting for a disk.
     async fn reconnect(&mut self) {
         let pid = self.process.identity().pid;
@@ -575,41 +625,3 @@ const MAX_BANDWIDTH: u64 = 10 << 30;
 const DOWNTIME: Duration = Duration::from_millis(100);
 /// Interval at which the size of the logs is checked.
 const TRIM: Duration = Duration::from_secs(5);
-
-#[cfg(test)]
-mod tests {
-    use uuid::Uuid;
-
-    use super::*;
-
-    /// An error that was only reported to the guest is not the reason for a later pause.
-    #[tokio::test]
-    async fn a_pause_reports_the_disk_error_that_caused_it() {
-        let place = ProcessInfo {
-            folder: std::env::temp_dir(),
-            uuid: Uuid::nil(),
-            ends_by_reset: false,
-        };
-        let process = Process::hold(std::process::id()).unwrap();
-        let unconnected = QemuGuest::connect(process, place, Heard::Later, Duration::ZERO);
-        let mut guest = unconnected.await.unwrap();
-        let error = |action: &str| {
-            let data = json!({ "action": action, "operation": "write", "reason": "full" });
-            json!({ "event": "BLOCK_IO_ERROR", "data": data })
-        };
-        let (stop, resume) = (json!({ "event": "STOP" }), json!({ "event": "RESUME" }));
-        let held = GuestEvent::Paused(None);
-        assert_eq!(guest.read(&error("report")), None);
-        assert_eq!(guest.read(&stop), Some(held.clone()));
-        assert_eq!(guest.read(&resume), Some(GuestEvent::Running));
-        assert_eq!(guest.read(&error("stop")), None);
-        let Some(GuestEvent::Paused(Some(why))) = guest.read(&stop) else {
-            panic!("it is held for a disk");
-        };
-        assert!(why.contains("write failed: full"), "{why}");
-        // The error was resolved when the guest continued.
-        assert_eq!(guest.read(&error("stop")), None);
-        assert_eq!(guest.read(&resume), Some(GuestEvent::Running));
-        assert_eq!(guest.read(&stop), Some(held));
-    }
-}

@@ -1,34 +1,48 @@
-//! [`Form`]: the properties of QEMU that must be equal on both nodes of a live migration.
+//! [`Form`]: the properties of a QEMU process that must be equal in a process that continues its guest.
 
 use blixard_rpc::{Result, Status};
 
-use super::super::config::Accelerator;
+use super::super::{config::Accelerator, cpu};
+use crate::vm::api::{Hardware, Network, validate};
 
-/// Versioned machine type and accelerator.
+/// Hardware and accelerator of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Form {
-    /// Versioned machine type, such as `pc-q35-7.2`. The meaning of `q35` depends on the version of QEMU.
-    pub(crate) machine: String,
+    /// With KVM, the processor model is empty.
+    pub(crate) hardware: Hardware,
     pub(crate) kvm: bool,
 }
 
 impl Form {
+    /// Returns a text such as `pc-q35-7.2 tcg x86-64-v3 nat`.
+    ///
+    /// Nodes of 0.1.0 accept only the first two words. They therefore receive exactly the guests that they can continue: those with the
+    /// processor `qemu64` or KVM, and without NAT.
     pub(crate) fn write(&self) -> String {
-        format!("{} {}", self.machine, if self.kvm { "kvm" } else { "tcg" })
+        let hardware = &self.hardware;
+        let accelerator = if self.kvm { "kvm" } else { "tcg" };
+        let mut words = vec![hardware.machine_type.as_str(), accelerator];
+        if !self.kvm && hardware.cpu_model != cpu::FIRST_RELEASE {
+            words.push(&hardware.cpu_model);
+        }
+        if hardware.network == Network::Nat {
+            words.push(NAT);
+        }
+        words.join(" ")
     }
 
-    /// Parses the form from another node. Returns the machine type if a guest with this form can run on this node.
-    pub(crate) fn read(form: &str, here: Accelerator) -> Result<&str> {
-        let (machine, accelerator) = form.split_once(' ').unwrap_or((form, ""));
-        let known = |byte: &u8| byte.is_ascii_alphanumeric() || b".-_+".contains(byte);
-        if machine.is_empty()
-            || machine.len() > MAX_MACHINE_BYTES
-            || !machine.as_bytes().iter().all(known)
-        {
+    /// Parses the form from another node. Returns the hardware if a guest with this form can run on this node.
+    pub(crate) fn read(form: &str, here: Accelerator) -> Result<Hardware> {
+        let mut words = form.split(' ');
+        let mut hardware = Hardware::default()
+            .with_machine_type(words.next().unwrap_or_default())
+            .with_cpu_model(cpu::FIRST_RELEASE);
+        if hardware.machine_type.is_empty() || validate::hardware(&hardware).is_err() {
             return Err(Status::invalid_argument(
                 "the machine type of the guest is invalid",
             ));
         }
+        let accelerator = words.next().unwrap_or_default();
         let ours = match here {
             Accelerator::Kvm => "kvm",
             Accelerator::Auto | Accelerator::Tcg => "tcg",
@@ -38,28 +52,48 @@ impl Form {
                 "the guest runs with {accelerator:?}, but the receiving node runs guests with {ours}: migrate the machine cold, or to a node with the same accelerator"
             )));
         }
-        Ok(machine)
+        for word in words {
+            hardware = match word {
+                NAT => hardware.with_network(Network::Nat),
+                model if cpu::option(model).is_some() => hardware.with_cpu_model(model),
+                _ => {
+                    return Err(Status::failed_precondition(
+                        "the guest has hardware that the receiving node does not know: upgrade that node",
+                    ));
+                }
+            };
+        }
+        Ok(hardware)
     }
 }
 
-const MAX_MACHINE_BYTES: usize = 64;
+const NAT: &str = "nat";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_form_is_a_machine_and_an_accelerator_and_nothing_else() {
-        let form = Form {
-            machine: "pc-q35-7.2".into(),
-            kvm: false,
-        };
-        let written = form.write();
-        assert_eq!(
-            Form::read(&written, Accelerator::Tcg).unwrap(),
-            "pc-q35-7.2"
-        );
-        assert!(Form::read(&written, Accelerator::Kvm).is_err());
+    fn a_form_is_hardware_and_an_accelerator_and_nothing_else() {
+        for (model, network, expected) in [
+            // The form that 0.1.0 writes and reads.
+            ("qemu64", Network::Unspecified, "pc-q35-7.2 tcg"),
+            ("qemu64", Network::Nat, "pc-q35-7.2 tcg nat"),
+            ("x86-64-v3", Network::Nat, "pc-q35-7.2 tcg x86-64-v3 nat"),
+        ] {
+            let hardware = Hardware::default()
+                .with_machine_type("pc-q35-7.2")
+                .with_cpu_model(model)
+                .with_network(network);
+            let form = Form {
+                hardware,
+                kvm: false,
+            };
+            assert_eq!(form.write(), expected);
+            let read = Form::read(expected, Accelerator::Tcg).unwrap();
+            assert_eq!(read, form.hardware);
+            assert!(Form::read(expected, Accelerator::Kvm).is_err());
+        }
         for bad in [
             "",
             " tcg",

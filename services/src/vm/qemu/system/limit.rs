@@ -24,6 +24,8 @@ pub(crate) struct Limits {
     pub(crate) changes: Limit,
     /// Programs that check whether QEMU works.
     pub(crate) checks: Limit,
+    /// Programs that list the machine types of QEMU. A start waits for them, so they share no limit with slow programs.
+    pub(crate) lists: Limit,
     /// Machines whose files are hashed for a migration.
     pub(crate) hashes: Limit,
 }
@@ -34,6 +36,7 @@ impl Default for Limits {
             reads: Limit::new(MAX_READS),
             changes: Limit::new(MAX_CHANGES),
             checks: Limit::new(MAX_CHECKS),
+            lists: Limit::new(MAX_CHECKS),
             hashes: Limit::new(MAX_HASHES),
         }
     }

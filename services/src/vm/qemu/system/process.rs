@@ -3,7 +3,10 @@
 
 use std::{
     fs, io,
-    os::fd::{AsFd as _, OwnedFd},
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::fs::MetadataExt as _,
+    },
     path::Path,
     time::Duration,
 };
@@ -35,7 +38,7 @@ impl Process {
         let identity = VmProcess {
             pid,
             start_ticks: start,
-            boot_id: boot_id()?,
+            boot_id: boot_id(),
         };
         #[allow(
             deprecated,
@@ -48,9 +51,8 @@ impl Process {
     /// Opens a recorded process. Returns a description of what was found if that process no longer exists.
     pub(crate) fn hold_recorded(recorded: &VmProcess) -> Result<Self, String> {
         let pid = recorded.pid;
-        match boot_id() {
-            Ok(boot_id) if boot_id == recorded.boot_id => {}
-            _ => return Err("the node was rebooted since".to_owned()),
+        if boot_id() != recorded.boot_id {
+            return Err("the node was rebooted since".to_owned());
         }
         let process = match Self::hold(pid) {
             Ok(process) => process,
@@ -132,16 +134,31 @@ pub(crate) fn with_arguments(first: &str, second: &str) -> Vec<u32> {
     .collect()
 }
 
+/// Returns the argument that follows an option in the command line of a process.
+pub(crate) fn argument(pid: u32, option: &str) -> Option<String> {
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let mut arguments = arguments.split(|byte| *byte == 0);
+    arguments.find(|it| *it == option.as_bytes())?;
+    String::from_utf8(arguments.next()?.to_vec()).ok()
+}
+
 /// Returns whether a file is the standard input of a process.
 pub(crate) fn stdin_is(pid: u32, path: &Path) -> bool {
     fs::read_link(format!("/proc/{pid}/fd/0")).is_ok_and(|stdin| stdin == path)
 }
 
 /// Returns the identifier of the current boot of the node.
-pub(crate) fn boot_id() -> io::Result<String> {
-    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?
-        .trim()
-        .to_owned())
+///
+/// `ProcSubset=pid` hides the identifier of the kernel. The time at which `/sys` was created replaces it, because that time is the same
+/// until the next boot, even if the clock is set. If the identifier changes without a reboot, machines are still found by their locks.
+pub(crate) fn boot_id() -> String {
+    if let Ok(id) = fs::read_to_string("/proc/sys/kernel/random/boot_id") {
+        return id.trim().to_owned();
+    }
+    match fs::metadata("/sys") {
+        Ok(sys) => format!("{}.{:09}", sys.mtime(), sys.mtime_nsec()),
+        Err(_) => "unknown".to_owned(),
+    }
 }
 
 /// Returns the processor time that a process has used and the memory in bytes that it occupies. Returns `None` if the process is gone.

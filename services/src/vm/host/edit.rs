@@ -1,0 +1,166 @@
+//! Changes the specification and the hardware of a machine that does not run.
+
+use std::net::SocketAddr;
+
+use blixard_rpc::{Result, Status};
+
+use super::placeholder;
+use crate::vm::{
+    api::{Change, DesiredState, Disk, Hardware, VmSpec, VmState, validate},
+    backend::{Hypervisor, is_own_file},
+    keeper::HostState,
+    records::{Answer, Record, missing},
+};
+
+/// Answers `Edit`.
+pub(crate) async fn edit<H: Hypervisor>(
+    shared: &HostState<H>,
+    name: String,
+    spec: VmSpec,
+    wanted: Hardware,
+    change: Change,
+) -> Result<Answer> {
+    validate::name("machine", &name)?;
+    validate::spec(&spec)?;
+    validate::hardware(&wanted)?;
+    placeholder::check_spec(&spec)?;
+    let content = format!("Edit {spec:?} {wanted:?}");
+    // A repeated request gets its first response, so errors are reported only when the change is about to be made.
+    let checked = shared.records.get(&name);
+    let possible = match &checked {
+        Ok(record) => check_on_node(&*shared.hypervisor, record, &spec, &wanted).await,
+        Err(status) => Err(status.clone()),
+    };
+    let exceptions = shared.health_check_addresses.clone();
+    let named = name.clone();
+    let edit = move |record: Option<&Record>, _| {
+        let record = record.ok_or_else(|| missing(&named))?;
+        let hardware = wanted.or(&record.hardware());
+        if record.spec == spec && record.hardware() == hardware {
+            return Ok(None);
+        }
+        check_state(record)?;
+        check_overlays(record, &spec)?;
+        check_health_checks(record, &spec, &exceptions)?;
+        possible?;
+        if checked?.version != record.version {
+            return Err(Status::aborted(format!(
+                "{named} was changed by another request: read it again"
+            )));
+        }
+        let mut edited = record.clone();
+        // The number of overlays that must exist stays the same.
+        edited.disks = record.disks.saturating_sub(own_files(&record.spec)) + own_files(&spec);
+        edited.spec = spec;
+        edited.set_hardware(hardware);
+        Ok(Some(edited))
+    };
+    shared.records.change(&name, change, &content, edit).await
+}
+
+/// Checks the change against the files and the hypervisor of the node.
+async fn check_on_node(
+    hypervisor: &impl Hypervisor,
+    record: &Record,
+    spec: &VmSpec,
+    wanted: &Hardware,
+) -> Result<()> {
+    check_state(record)?;
+    hypervisor.check(spec, false).await?;
+    let id = record.id()?;
+    let supported = hypervisor.hardware(&id, spec, wanted).await;
+    check_supported(wanted, &supported)?;
+    if spec.disks == record.spec.disks {
+        return Ok(());
+    }
+    hypervisor.settle(&id, &record.spec)?;
+    let is_added = |disk: &Disk| !disk.read_only && !record.spec.disks.contains(disk);
+    // The list fails if the disks do not support snapshots.
+    if spec.disks.iter().any(is_added)
+        && let Ok(snapshots) = hypervisor.snapshots(&id, &record.spec).await
+        && let Some(snapshot) = snapshots.first()
+    {
+        return Err(Status::failed_precondition(format!(
+            "{} has snapshots such as {}, which a new writable disk does not contain: delete them first, or add the disk as read-only",
+            record.name, snapshot.name
+        )));
+    }
+    Ok(())
+}
+
+fn check_supported(wanted: &Hardware, supported: &Hardware) -> Result<()> {
+    let complete = wanted.clone().or(supported);
+    let why = if complete.machine_type != supported.machine_type {
+        format!(
+            "the machine type {}: use a versioned type such as {:?}",
+            wanted.machine_type, supported.machine_type
+        )
+    } else if complete.cpu_model != supported.cpu_model {
+        format!(
+            "the processor model {}: use a model such as {:?}",
+            wanted.cpu_model, supported.cpu_model
+        )
+    } else if complete.network != supported.network {
+        "this kind of network: keep the machine isolated".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Status::invalid_argument(format!(
+        "the hypervisor of this node does not support {why}"
+    )))
+}
+
+fn check_state(record: &Record) -> Result<()> {
+    let life = &record.life;
+    let why = if life.desired == DesiredState::Deleted {
+        "is being deleted: create it again when it is gone"
+    } else if life.state == VmState::Migrating {
+        "is being migrated: wait until the migration is complete"
+    } else if life.is_active() {
+        "has a process: stop it first"
+    } else if life.recover_at.is_some() {
+        "has failed, and is to be started again: stop it first"
+    } else {
+        return Ok(());
+    };
+    Err(Status::failed_precondition(format!(
+        "{} {why}",
+        record.name
+    )))
+}
+
+/// Checks that every overlay keeps its base image. The position of a disk identifies its overlay.
+fn check_overlays(record: &Record, spec: &VmSpec) -> Result<()> {
+    if record.life.state == VmState::Created {
+        return Ok(());
+    }
+    for (index, disk) in record.spec.disks.iter().enumerate() {
+        if !disk.read_only && !disk.base.is_empty() && spec.disks.get(index) != Some(disk) {
+            return Err(Status::failed_precondition(format!(
+                "disk {index} of {} contains its changes to a base image: keep this disk at its position, or create a new machine",
+                record.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no health check loses the port to which it connects.
+fn check_health_checks(record: &Record, spec: &VmSpec, exceptions: &[SocketAddr]) -> Result<()> {
+    for status in &record.health_checks {
+        let reaches =
+            |spec: &VmSpec| validate::reach(&status.check.probe, &spec.ports, exceptions).is_ok();
+        if reaches(&record.spec) && !reaches(spec) {
+            return Err(Status::failed_precondition(format!(
+                "the health check {} of {} connects to a port that would be removed: remove the health check first",
+                status.check.name, record.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn own_files(spec: &VmSpec) -> u32 {
+    let files = spec.disks.iter().filter(|disk| is_own_file(disk));
+    u32::try_from(files.count()).unwrap_or_default()
+}
