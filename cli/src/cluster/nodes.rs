@@ -88,7 +88,7 @@ impl NodeArgs {
     }
 }
 
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     channels: BTreeMap<u64, Channel>,
     only: Option<u64>,
     pub(super) output: Output,

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use super::{
     console,
     create::Create,
+    edit::Edit,
     machine::{Goal, Name},
     snapshot::Snapshot,
     view,
@@ -17,6 +18,7 @@ use crate::{cluster::nodes::Nodes, duration, error::Result};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Vm {
     Create(Box<Create>),
+    Edit(Box<Edit>),
     /// Start a machine, and wait until it runs
     #[command(after_help = "Examples:\n  blixard vm start web")]
     Start(Name),
@@ -98,6 +100,7 @@ impl Vm {
         let (change, running) = (Change::default(), Goal::State(VmState::Running));
         match self {
             Self::Create(command) => command.run(nodes).await,
+            Self::Edit(command) => command.run(nodes).await,
             Self::Start(name) => name.find(nodes).await?.start().await,
             Self::Stop(stop) => {
                 let it = stop.name.find(nodes).await?;
@@ -156,7 +159,7 @@ impl Vm {
                 .await
             }
             Self::Ls => view::list(nodes).await,
-            Self::Show(name) => view::show(&name.find(nodes).await?),
+            Self::Show(name) => view::show(&name.find(nodes).await?).await,
             Self::Watch => view::watch(nodes).await,
             Self::Console(name) => console::attach(&name.find(nodes).await?).await,
             Self::Logs { name, follow } => console::logs(&name.find(nodes).await?, follow).await,

@@ -5,9 +5,12 @@ use std::cmp::Reverse;
 use blixard_rpc::Status;
 use blixard_services::{
     image::{ImageFormat, ImageState},
-    vm::{Change, Disk, DiskFormat, KernelBoot, PortForward, VmSpec, Vms as _, VmsClient},
+    vm::{
+        Change, Disk, DiskFormat, Hardware, KernelBoot, Network, PortForward, VmSpec, Vms as _,
+        VmsClient,
+    },
 };
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::machine::{Machine, Name};
 use crate::{
@@ -53,9 +56,29 @@ pub(crate) struct Create {
     /// Forward a TCP port on the loopback interface of the node to the guest
     #[arg(long, value_name = "NODE:GUEST", value_parser = parse_port)]
     port: Vec<PortForward>,
+    /// Network access of the guest [default: isolated]
+    #[arg(long, value_name = "KIND")]
+    network: Option<NetworkKind>,
     /// Start the machine too
     #[arg(long)]
     start: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum NetworkKind {
+    /// Only forwarded ports reach the guest
+    Isolated,
+    /// The guest also reaches everything that the node reaches, including its loopback interface
+    Nat,
+}
+
+impl From<NetworkKind> for Network {
+    fn from(kind: NetworkKind) -> Self {
+        match kind {
+            NetworkKind::Isolated => Self::Isolated,
+            NetworkKind::Nat => Self::Nat,
+        }
+    }
 }
 
 impl Create {
@@ -76,7 +99,13 @@ impl Create {
         let created = VmsClient::new(nodes.channel(node))
             .create(self.name.name, spec, Change::default())
             .await;
-        let machine = Machine::new(nodes, node, created.map_err(|it| of_node(node, it))?.vm);
+        let mut machine = Machine::new(nodes, node, created.map_err(|it| of_node(node, it))?.vm);
+        // A new machine is isolated. If the command is interrupted here, repeating it completes the change.
+        if let Some(network @ NetworkKind::Nat) = self.network {
+            let hardware = Hardware::default().with_network(network.into());
+            let spec = machine.vm.spec.clone();
+            machine.vm = machine.edit(spec, hardware).await?;
+        }
         if self.start {
             machine.start().await
         } else {
@@ -134,7 +163,7 @@ impl Create {
     }
 }
 
-fn parse_disk(text: &str) -> Result<Disk, &'static str> {
+pub(super) fn parse_disk(text: &str) -> Result<Disk, &'static str> {
     let mut parts = text.split(',');
     let image = parts.next().unwrap_or_default().to_owned();
     let format = if image.ends_with(".qcow2") {
@@ -158,7 +187,7 @@ fn parse_disk(text: &str) -> Result<Disk, &'static str> {
     Ok(disk)
 }
 
-fn parse_port(text: &str) -> Result<PortForward, &'static str> {
+pub(super) fn parse_port(text: &str) -> Result<PortForward, &'static str> {
     let ports = text
         .split_once(':')
         .and_then(|(node, guest)| node.parse().ok().zip(guest.parse().ok()));

@@ -1,6 +1,9 @@
 //! [`Machine`]: finds a machine in the cluster, and waits for the effect of a change.
 
-use blixard_services::vm::{Change, MigrationPhase, Vm, VmEvent, VmState, Vms as _, VmsClient};
+use blixard_rpc::Code;
+use blixard_services::vm::{
+    Change, Hardware, MigrationPhase, Vm, VmEvent, VmSpec, VmState, Vms as _, VmsClient,
+};
 use clap::Args;
 use serde_json::json;
 
@@ -74,6 +77,19 @@ impl Machine {
     pub(super) async fn start(&self) -> Result<()> {
         let changed = self.vms.start(self.name(), Change::default()).await?.vm;
         self.wait(changed, Goal::State(VmState::Running)).await
+    }
+
+    /// Changes the machine, unless another request has changed it since it was read.
+    pub(super) async fn edit(&self, spec: VmSpec, hardware: Hardware) -> Result<Vm> {
+        let change = Change::default().if_version(self.vm.version);
+        match self.vms.edit(self.name(), spec, hardware, change).await {
+            Ok(edited) => Ok(edited.vm),
+            Err(status) if status.code() == Code::Unimplemented => Err(Error::failed(format!(
+                "node {} can neither edit machines nor give them NAT; upgrade the node",
+                self.node
+            ))),
+            Err(status) => Err(status.into()),
+        }
     }
 
     /// Follows the machine from the response to a change until it reaches the goal, and prints the result.

@@ -3,6 +3,7 @@
 mod command;
 mod console;
 mod create;
+mod edit;
 mod machine;
 mod snapshot;
 mod view;

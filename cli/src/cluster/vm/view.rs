@@ -1,5 +1,6 @@
 //! `blixard vm ls`, `show` and `watch`.
 
+use blixard_rpc::Code;
 use blixard_services::vm::{Vms as _, VmsClient};
 use futures_util::future::try_join_all;
 
@@ -41,11 +42,23 @@ pub(super) async fn list(nodes: &Nodes) -> Result<()> {
     lists.complete()
 }
 
-pub(super) fn show(
+pub(super) async fn show(
     Machine {
-        node, vm, output, ..
+        node,
+        vm,
+        vms,
+        output,
     }: &Machine,
 ) -> Result<()> {
+    let hardware = match vms.get_hardware(vm.name.clone()).await {
+        Ok(response) => Some(response.hardware),
+        // Nodes of 0.1.0 do not have the method. They deny unknown methods to callers who are not admins.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            None
+        }
+        Err(status) => return Err(status.into()),
+    };
+    let mut json = to_json(MESSAGE, *node, vm)?;
     let mut rows = vec![
         ("name", vm.name.clone()),
         ("uuid", vm.uuid.clone()),
@@ -56,6 +69,18 @@ pub(super) fn show(
         ("cpus", vm.spec.cpus.to_string()),
         ("memory", size(vm.spec.memory_bytes)),
     ];
+    if let Some(hardware) = hardware {
+        let mut fields = to_json("vm.v1.Hardware", *node, &hardware)?;
+        if let Some(fields) = fields.as_object_mut() {
+            fields.remove("node");
+        }
+        json["hardware"] = fields;
+        rows.extend([
+            ("machine", hardware.machine_type),
+            ("cpu model", hardware.cpu_model),
+            ("network", word(hardware.network)),
+        ]);
+    }
     if let Some(boot) = vm.spec.kernel.clone() {
         rows.extend([
             ("kernel", boot.kernel),
@@ -107,7 +132,7 @@ pub(super) fn show(
         .into_iter()
         .filter(|it| !it.1.is_empty())
         .map(|(name, value)| [name.to_owned(), value]);
-    output.result(&to_json(MESSAGE, *node, vm)?, table(rows))
+    output.result(&json, table(rows))
 }
 
 /// Prints events until a node is lost.
