@@ -252,14 +252,8 @@ async fn a_crash_of_qemu_during_a_restore_leaves_the_disks_unchanged() {
     let edited = node.edit("a", Hardware::default(), |it| it.memory_bytes *= 2);
     edited.await.unwrap();
     let pid = node.start("a").await.process.unwrap().pid;
-    // QEMU logs that it cannot load the memory after it has reverted the disks. The daemon runs on this thread, so it cannot react first.
     let crash = async {
-        while !fs::read_to_string(run.join("log"))
-            .unwrap()
-            .contains("pc.ram")
-        {
-            tokio::task::yield_now().await;
-        }
+        until_load_fails(&run).await;
         kill(pid as i32);
     };
     let restored = node
@@ -274,6 +268,51 @@ async fn a_crash_of_qemu_during_a_restore_leaves_the_disks_unchanged() {
     until(&node.vms, "a", VmState::Failed).await;
     on_disks(&node, "read -P 2 0 4k");
     node.start("a").await;
+}
+
+#[tokio::test]
+async fn a_guest_with_incomplete_memory_is_not_resumed_by_the_next_daemon() {
+    if ![QEMU, "qemu-img", "qemu-io"].into_iter().all(installed) {
+        return;
+    }
+    let node = Node::of(Folder::new()).await;
+    let vm = with_snapshot(&node).await;
+    let run = node.folder.0.join("run").join(vm.uuid.replace('-', ""));
+    fs::remove_file(run.join("snapshot-s")).unwrap();
+    let edited = node.edit("a", Hardware::default(), |it| it.memory_bytes *= 2);
+    edited.await.unwrap();
+    node.start("a").await;
+    let close = async {
+        until_load_fails(&run).await;
+        node.host.close().await;
+    };
+    let restored = node
+        .vms
+        .restore_snapshot("a".into(), "s".into(), Change::default());
+    let (restored, ()) = soon(async { tokio::join!(restored, close) }).await;
+    assert_eq!(restored.unwrap_err().code(), Code::Unavailable);
+
+    let node = Node::of(node.folder).await;
+    let reason = until(&node.vms, "a", VmState::Failed).await.reason.unwrap();
+    assert!(reason.message.contains("could not be loaded"), "{reason:?}");
+    // The keeper ends the process before it restores the disks.
+    let restored = node
+        .vms
+        .restore_snapshot("a".into(), "s".into(), Change::default());
+    soon(restored).await.unwrap();
+    on_disks(&node, "read -P 1 0 4k");
+    node.start("a").await;
+}
+
+/// Waits until QEMU logs that the size of the memory differs, which happens after it has reverted the disks. The daemon runs on the same
+/// thread, so it cannot complete its reaction first.
+async fn until_load_fails(run: &Path) {
+    while !fs::read_to_string(run.join("log"))
+        .unwrap()
+        .contains("pc.ram")
+    {
+        tokio::task::yield_now().await;
+    }
 }
 
 #[tokio::test]

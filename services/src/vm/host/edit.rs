@@ -1,6 +1,6 @@
 //! Changes the specification and the hardware of a machine that does not run.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use blixard_rpc::{Result, Status};
 
@@ -31,7 +31,7 @@ pub(crate) async fn edit<H: Hypervisor>(
         Ok(record) => check_on_node(&*shared.hypervisor, record, &spec, &wanted).await,
         Err(status) => Err(status.clone()),
     };
-    let exceptions = shared.health_check_addresses.clone();
+    let exceptions = Arc::clone(&shared.health_check_addresses);
     let named = name.clone();
     let edit = move |record: Option<&Record>, _| {
         let record = record.ok_or_else(|| missing(&named))?;

@@ -28,8 +28,8 @@ use super::{
     probe::{self, KvmDevice},
     snapshot::{self, Disks},
     system::{
-        LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id, failed_in, memory_bytes,
-        private_command, process, remove_file, socket,
+        LOADING, LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id, failed_in,
+        memory_bytes, private_command, process, remove_file, socket,
     },
 };
 use crate::{
@@ -207,6 +207,7 @@ impl Qemu {
                 socket::AGENT,
                 socket::WIRE,
                 socket::DISKS,
+                LOADING,
             ] {
                 remove_file(&folder.join(old))?;
             }

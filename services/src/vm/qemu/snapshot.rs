@@ -26,7 +26,7 @@ use super::{
     disk::{base, image},
     guest::QemuGuest,
     origin::Origin,
-    system::{LOG, Limit, create_file, not_spawned, remove_file, tail},
+    system::{LOADING, LOG, Limit, create_file, not_spawned, remove_file, tail},
 };
 use crate::{
     disk_space::{self, not_written},
@@ -210,7 +210,7 @@ impl<'a> Disks<'a> {
         let runs = guest.command("query-status").await?["running"] == true;
         guest.command("stop").await?;
         let restored = match self.save(guest, UNDO).await {
-            Ok(()) => self.load_or_undo(guest, name).await,
+            Ok(()) => self.load_with_note(guest, name).await,
             Err(status) => Err(Status::new(
                 status.code(),
                 format!(
@@ -225,6 +225,15 @@ impl<'a> Disks<'a> {
             let _ = guest.command("cont").await;
         }
         restored
+    }
+
+    /// If the daemon ends meanwhile, the note keeps the next daemon from resuming a guest with incomplete memory.
+    async fn load_with_note(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {
+        let note = self.folder.join(LOADING);
+        create_file(&note).map_err(|error| not_noted(self.folder, &error))?;
+        let loaded = self.load_or_undo(guest, name).await;
+        remove_file(&note).map_err(|error| not_noted(self.folder, &error))?;
+        loaded
     }
 
     async fn load_or_undo(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {

@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Code, Result, Status};
 use serde_json::{Value, json};
 
 use super::{super::system::create_file, image};
@@ -117,7 +117,11 @@ impl Bases {
             }
             if path.exists() {
                 size_of(&path, DiskFormat::Qcow2).map_err(|status| {
-                    let message = status.message();
+                    // The advice for an invalid image does not apply to a damaged overlay.
+                    let message = match (status.code(), status.message().rsplit_once(": ")) {
+                        (Code::InvalidArgument, Some((fact, _))) => fact,
+                        _ => status.message(),
+                    };
                     Status::data_loss(format!("{message}: restore it from a backup"))
                 })?;
                 continue;

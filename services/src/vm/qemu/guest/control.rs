@@ -18,8 +18,8 @@ use super::{
     super::{
         args, cpu,
         system::{
-            CONSOLE, CONSOLE_LOG, DISKS, LOG, Process, WIRE, active_timeout, connect_to, listen_at,
-            process, trim,
+            CONSOLE, CONSOLE_LOG, DISKS, LOADING, LOG, Process, WIRE, active_timeout, connect_to,
+            listen_at, process, trim,
         },
     },
     agent::QemuAgent,
@@ -444,7 +444,12 @@ impl Guest for QemuGuest {
             Ok(status) => status,
             Err(status) => return GuestState::Unreachable(status.message().to_owned()),
         };
-        match status["status"].as_str().unwrap_or_default() {
+        let status = match status["status"].as_str().unwrap_or_default() {
+            // QEMU keeps the status of a paused guest while it loads a snapshot.
+            "paused" if self.place.folder.join(LOADING).exists() => "restore-vm",
+            status => status,
+        };
+        match status {
             "prelaunch" => GuestState::Prelaunch,
             "running" => GuestState::Running,
             // QEMU reports the same status for a reset and for a power-off. Since it may have been a reset, treat it as a failure.

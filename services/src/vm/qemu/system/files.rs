@@ -56,6 +56,8 @@ pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Name of a file that exists in the folder of a machine while the memory of its paused guest may be incomplete.
+pub(crate) const LOADING: &str = "loading";
 /// Shell of every system that follows POSIX.
 pub(crate) const SHELL: &str = "/bin/sh";
 

@@ -9,7 +9,8 @@ pub(crate) mod socket;
 mod timeout;
 
 pub(crate) use files::{
-    SHELL, append_to_file, create_file, failed_in, private_command, remove_file, write_file,
+    LOADING, SHELL, append_to_file, create_file, failed_in, private_command, remove_file,
+    write_file,
 };
 pub(crate) use limit::{Limit, Limits};
 pub(crate) use log::{CONSOLE_LOG, LOG, tail, trim};
