@@ -154,7 +154,7 @@ async fn the_commands_in_the_manual_operate_a_machine() {
         user.json("blixard vm restart web --force").await["process"],
         first["process"]
     );
-    user.write("demo/images/broken.elf", "not a kernel");
+    user.write("demo/images/broken.elf", "\x7fELF truncated");
     user.ok("blixard vm create web --kernel nano.elf -n 1")
         .await;
     for (command, exit, part) in [
@@ -162,6 +162,8 @@ async fn the_commands_in_the_manual_operate_a_machine() {
         ("vm show wbe", 1, "blixard vm ls"),
         ("vm ls -n 9", 2, "no node 9"),
         ("vm delete web -n 2", 1, "FAILED_PRECONDITION"),
+        ("vm edit web -n 2 --memory 64M", 1, "stop it first"),
+        ("vm create x --kernel disk.raw", 1, "kernel"),
         ("vm console web -n 1", 1, "blixard vm start"),
         ("vm move web 1 -n 2", 1, "web"),
         ("vm create ../x --kernel nano.elf", 1, "INVALID_ARGUMENT"),
