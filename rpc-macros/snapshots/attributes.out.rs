@@ -100,6 +100,7 @@ const _: () = {
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
+        const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 2];
         async fn serve(target: __rpc::Arc<__T>, mut call: __rpc::Call) -> __rpc::Answer {
             let target = &*target;
             match call.index() {

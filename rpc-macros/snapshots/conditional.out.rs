@@ -62,6 +62,13 @@ const _: () = {
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
+        const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[
+            0,
+            #[cfg(feature = "extra")]
+            #[cfg(unix)]
+            { 1 },
+            1 + ::core::cfg!(all(feature = "extra", unix)) as usize,
+        ];
         async fn serve(target: __rpc::Arc<__T>, call: __rpc::Call) -> __rpc::Answer {
             let target = &*target;
             match call.index() {

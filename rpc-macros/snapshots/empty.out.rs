@@ -27,6 +27,7 @@ const _: () = {
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
+        const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[];
         async fn serve(_: __rpc::Arc<__T>, call: __rpc::Call) -> __rpc::Answer {
             match call.index() {
                 _ => call.unimplemented(),

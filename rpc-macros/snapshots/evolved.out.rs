@@ -1,7 +1,7 @@
 #[allow(deprecated)]
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
-    impl __rpc::Fields for OrderV1 {
+    impl __rpc::Struct for OrderV1 {
         const INFO: &'static __rpc::TypeInfo = &__rpc::TypeInfo::new(
                 "Order",
                 "Message with removed fields.",
@@ -24,141 +24,50 @@ const _: () = {
                 ),
             )
             .reserved(&[(2, 2), (5, 7)], &["note"]);
-        fn put_fields(&self, out: &mut __rpc::BytesMut) {
-            let Self { id: f0, price: f1 } = self;
-            <String as __rpc::Field>::put(f0, 1, out);
-            <u32 as __rpc::Field>::put(f1, 3, out);
+    }
+    impl __rpc::record::Record<0> for OrderV1 {
+        const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
+            name: "OrderV1",
+            fields: &["id", "price"],
+            tags: &[1, 3],
+        };
+        fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
+            <String as __rpc::Field>::emit_field(&self.id, 1, __sink);
+            <u32 as __rpc::Field>::emit_field(&self.price, 3, __sink);
         }
-        fn take_fields(
-            old: __rpc::Option<Self>,
-            input: &mut __rpc::Input<'_>,
-        ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            let (mut f0, mut f1) = match old {
-                __rpc::Option::Some(Self { id: f0, price: f1 }) => {
-                    (__rpc::Option::Some(f0), __rpc::Option::Some(f1))
+        #[inline]
+        fn assemble<'de, __S: __rpc::record::Source<'de>>(
+            __old: __rpc::Option<Self>,
+            __source: &mut __S,
+        ) -> __rpc::Result<Self, __S::Error> {
+            let mut __slots = match __old {
+                __rpc::Some(Self { id: f0, price: f1 }) => {
+                    (__rpc::Some(f0), __rpc::Some(f1))
                 }
-                _ => (__rpc::Option::None, __rpc::Option::None),
+                _ => (__rpc::None, __rpc::None),
             };
-            while let __rpc::Option::Some((tag, wire)) = input.key()? {
-                match tag {
-                    1 => {
-                        <String as __rpc::Field>::take(&mut f0, wire, input)
-                            .map_err(|error| error.within("OrderV1", "id"))?
+            if __S::HAS_KEYS {
+                while let __rpc::Some(__tag) = __S::key(__source) {
+                    match __tag {
+                        1 => {
+                            <String as __rpc::Field>::read_field(
+                                &mut __slots.0,
+                                __source,
+                            )
+                        }
+                        3 => <u32 as __rpc::Field>::read_field(&mut __slots.1, __source),
+                        _ => __S::skip(__source),
                     }
-                    3 => {
-                        <u32 as __rpc::Field>::take(&mut f1, wire, input)
-                            .map_err(|error| error.within("OrderV1", "price"))?
-                    }
-                    _ => input.skip(tag, wire)?,
                 }
             }
-            __rpc::Result::Ok(Self {
-                id: <String as __rpc::Field>::finish(f0, input)?,
-                price: <u32 as __rpc::Field>::finish(f1, input)?,
-            })
-        }
-    }
-    impl __rpc::serial::Serial for OrderV1 {
-        fn write<__S: __rpc::serde::Serializer>(
-            &self,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            let Self { id: f0, price: f1 } = self;
-            let mut __out = __out.serialize_struct("OrderV1", 2usize)?;
-            __rpc::serde::ser::SerializeStruct::serialize_field(
-                &mut __out,
-                "id",
-                &__rpc::serial::FieldOf::<0, Self, _>::new(f0),
-            )?;
-            __rpc::serde::ser::SerializeStruct::serialize_field(
-                &mut __out,
-                "price",
-                &__rpc::serial::FieldOf::<1, Self, _>::new(f1),
-            )?;
-            __rpc::serde::ser::SerializeStruct::end(__out)
-        }
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<Self, __D::Error> {
-            __rpc::serial::record::<2, _, _>(__input, "OrderV1")
-        }
-    }
-    impl __rpc::serial::HasField<0, String> for OrderV1 {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &String,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <String as __rpc::Field>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<String, __D::Error> {
-            <String as __rpc::Field>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::HasField<1, u32> for OrderV1 {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &u32,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <u32 as __rpc::Field>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<u32, __D::Error> {
-            <u32 as __rpc::Field>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::Record<2> for OrderV1 {
-        const FIELDS: &'static [&'static str] = &["id", "price"];
-        #[inline]
-        fn from_list<'de, __A: __rpc::serde::de::SeqAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            __rpc::Result::Ok(Self {
-                id: __rpc::serial::FieldOf::<0, Self, _>::element(&mut __input, "id")?,
-                price: __rpc::serial::FieldOf::<
-                    1,
-                    Self,
-                    _,
-                >::element(&mut __input, "price")?,
-            })
-        }
-        fn from_map<'de, __A: __rpc::serde::de::MapAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            let mut f0 = __rpc::Option::None;
-            let mut f1 = __rpc::Option::None;
-            while let __rpc::Option::Some(__key) = __rpc::serial::key::<
-                2,
-                Self,
-                _,
-            >(&mut __input)? {
-                match __key {
-                    0 => {
-                        __rpc::serial::FieldOf::<
-                            0,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "id", &mut f0)?
-                    }
-                    1 => {
-                        __rpc::serial::FieldOf::<
-                            1,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "price", &mut f1)?
-                    }
-                    _ => __rpc::serial::skip(&mut __input)?,
-                }
+            <String as __rpc::Field>::complete_field(&mut __slots.0, __source);
+            <u32 as __rpc::Field>::complete_field(&mut __slots.1, __source);
+            if let __rpc::Some(__error) = __S::error(__source) {
+                return __rpc::Result::Err(__error);
             }
             __rpc::Result::Ok(Self {
-                id: __rpc::serial::present::<_, __A::Error>(f0, "id")?,
-                price: __rpc::serial::present::<_, __A::Error>(f1, "price")?,
+                id: __rpc::record::filled(&mut __slots.0),
+                price: __rpc::record::filled(&mut __slots.1),
             })
         }
     }
@@ -329,13 +238,11 @@ const _: () = {
         );
         fn put_fields(&self, out: &mut __rpc::BytesMut) {
             match self {
-                Self::Moved { to: f0 } => {
+                Self::Moved { .. } => {
                     __rpc::put_nested(
                         1,
                         out,
-                        |out| {
-                            <u32 as __rpc::Field>::put(f0, 2, out);
-                        },
+                        |out| __rpc::record::put::<1, _>(self, out),
                     )
                 }
                 Self::Lost => <() as __rpc::Value>::put_always(&(), 2, out),
@@ -354,26 +261,7 @@ const _: () = {
                             input
                                 .message(
                                     wire,
-                                    |input| {
-                                        let (mut f0,) = match old {
-                                            __rpc::Option::Some(Self::Moved { to: f0 }) => {
-                                                (__rpc::Option::Some(f0),)
-                                            }
-                                            _ => (__rpc::Option::None,),
-                                        };
-                                        while let __rpc::Option::Some((tag, wire)) = input.key()? {
-                                            match tag {
-                                                2 => {
-                                                    <u32 as __rpc::Field>::take(&mut f0, wire, input)
-                                                        .map_err(|error| error.within("Event", "to"))?
-                                                }
-                                                _ => input.skip(tag, wire)?,
-                                            }
-                                        }
-                                        __rpc::Result::Ok(Self::Moved {
-                                            to: <u32 as __rpc::Field>::finish(f0, input)?,
-                                        })
-                                    },
+                                    |input| __rpc::record::take::<1, _>(old, input),
                                 )
                                 .map_err(|error| error.within("Event", "moved"))?,
                         );
@@ -398,21 +286,51 @@ const _: () = {
             }
         }
     }
+    impl __rpc::record::Record<1> for Event {
+        const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
+            name: "Event",
+            fields: &["to"],
+            tags: &[2],
+        };
+        fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
+            if let __rpc::Some(Self::Moved { to: f0 }) = __rpc::Some(self) {
+                <u32 as __rpc::Field>::emit_field(f0, 2, __sink);
+            }
+        }
+        #[inline]
+        fn assemble<'de, __S: __rpc::record::Source<'de>>(
+            __old: __rpc::Option<Self>,
+            __source: &mut __S,
+        ) -> __rpc::Result<Self, __S::Error> {
+            let mut __slots = match __old {
+                __rpc::Some(Self::Moved { to: f0 }) => (__rpc::Some(f0),),
+                _ => (__rpc::None,),
+            };
+            if __S::HAS_KEYS {
+                while let __rpc::Some(__tag) = __S::key(__source) {
+                    match __tag {
+                        2 => <u32 as __rpc::Field>::read_field(&mut __slots.0, __source),
+                        _ => __S::skip(__source),
+                    }
+                }
+            }
+            <u32 as __rpc::Field>::complete_field(&mut __slots.0, __source);
+            if let __rpc::Some(__error) = __S::error(__source) {
+                return __rpc::Result::Err(__error);
+            }
+            __rpc::Result::Ok(Self::Moved {
+                to: __rpc::record::filled(&mut __slots.0),
+            })
+        }
+    }
     impl __rpc::serial::Serial for Event {
         fn write<__S: __rpc::serde::Serializer>(
             &self,
             __out: __S,
         ) -> __rpc::serial::Written<__S> {
             match self {
-                Self::Moved { to: f0 } => {
-                    let mut __out = __out
-                        .serialize_struct_variant("Event", 0, "Moved", 1usize)?;
-                    __rpc::serde::ser::SerializeStructVariant::serialize_field(
-                        &mut __out,
-                        "to",
-                        &__rpc::serial::FieldOf::<0, Self, _>::new(f0),
-                    )?;
-                    __rpc::serde::ser::SerializeStructVariant::end(__out)
+                Self::Moved { .. } => {
+                    __rpc::record::write_variant::<1, _, _>(self, 0, "Moved", __out)
                 }
                 Self::Lost => __out.serialize_unit_variant("Event", 1, "Lost"),
             }
@@ -423,56 +341,6 @@ const _: () = {
             __rpc::serial::variants(__input, "Event")
         }
     }
-    impl __rpc::serial::HasField<0, u32> for Event {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &u32,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <u32 as __rpc::Field>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<u32, __D::Error> {
-            <u32 as __rpc::Field>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::Record<1> for Event {
-        const FIELDS: &'static [&'static str] = &["to"];
-        #[inline]
-        fn from_list<'de, __A: __rpc::serde::de::SeqAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            __rpc::Result::Ok(Self::Moved {
-                to: __rpc::serial::FieldOf::<0, Self, _>::element(&mut __input, "to")?,
-            })
-        }
-        fn from_map<'de, __A: __rpc::serde::de::MapAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            let mut f0 = __rpc::Option::None;
-            while let __rpc::Option::Some(__key) = __rpc::serial::key::<
-                1,
-                Self,
-                _,
-            >(&mut __input)? {
-                match __key {
-                    0 => {
-                        __rpc::serial::FieldOf::<
-                            0,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "to", &mut f0)?
-                    }
-                    _ => __rpc::serial::skip(&mut __input)?,
-                }
-            }
-            __rpc::Result::Ok(Self::Moved {
-                to: __rpc::serial::present::<_, __A::Error>(f0, "to")?,
-            })
-        }
-    }
     impl __rpc::serial::Variants for Event {
         const VARIANTS: &'static [&'static str] = &["Moved", "Lost"];
         #[inline]
@@ -481,7 +349,7 @@ const _: () = {
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
-                0 => __rpc::serial::record_variant::<1, _, _>(__input),
+                0 => __rpc::record::read_variant::<1, _, _>(__input),
                 1 => __input.unit_variant().map(|()| Self::Lost),
                 _ => __rpc::serial::unknown_variant("Event"),
             }

@@ -86,6 +86,7 @@ const _: () = {
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
+        const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 1, 2, 4];
         async fn serve(target: __rpc::Arc<__T>, mut call: __rpc::Call) -> __rpc::Answer {
             let target = &*target;
             match call.index() {

@@ -1,6 +1,6 @@
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
-    impl __rpc::Fields for Greeting {
+    impl __rpc::Struct for Greeting {
         const INFO: &'static __rpc::TypeInfo = &__rpc::TypeInfo::new(
             "Greeting",
             "Greeting.",
@@ -29,189 +29,66 @@ const _: () = {
                 ],
             ),
         );
-        fn put_fields(&self, out: &mut __rpc::BytesMut) {
-            let Self { text: f0, at: f1, old: f2 } = self;
-            <String as __rpc::Field>::put(f0, 1, out);
-            <u64 as __rpc::Field>::put(f1, 4, out);
-            <Option<pb::Old> as __rpc::prost_field::ProstField<_>>::put(f2, 5, out);
-        }
-        fn take_fields(
-            old: __rpc::Option<Self>,
-            input: &mut __rpc::Input<'_>,
-        ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            let (mut f0, mut f1, mut f2) = match old {
-                __rpc::Option::Some(Self { text: f0, at: f1, old: f2 }) => {
-                    (
-                        __rpc::Option::Some(f0),
-                        __rpc::Option::Some(f1),
-                        __rpc::Option::Some(f2),
-                    )
-                }
-                _ => (__rpc::Option::None, __rpc::Option::None, __rpc::Option::None),
-            };
-            while let __rpc::Option::Some((tag, wire)) = input.key()? {
-                match tag {
-                    1 => {
-                        <String as __rpc::Field>::take(&mut f0, wire, input)
-                            .map_err(|error| error.within("Greeting", "text"))?
-                    }
-                    4 => {
-                        <u64 as __rpc::Field>::take(&mut f1, wire, input)
-                            .map_err(|error| error.within("Greeting", "at"))?
-                    }
-                    5 => {
-                        <Option<
-                            pb::Old,
-                        > as __rpc::prost_field::ProstField<
-                            _,
-                        >>::take(&mut f2, wire, input)
-                            .map_err(|error| error.within("Greeting", "old"))?
-                    }
-                    _ => input.skip(tag, wire)?,
-                }
-            }
-            __rpc::Result::Ok(Self {
-                text: <String as __rpc::Field>::finish(f0, input)?,
-                at: <u64 as __rpc::Field>::finish(f1, input)?,
-                old: <Option<
-                    pb::Old,
-                > as __rpc::prost_field::ProstField<_>>::finish(f2, input)?,
-            })
-        }
     }
-    impl __rpc::serial::Serial for Greeting {
-        fn write<__S: __rpc::serde::Serializer>(
-            &self,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            let Self { text: f0, at: f1, old: f2 } = self;
-            let mut __out = __out.serialize_struct("Greeting", 3usize)?;
-            __rpc::serde::ser::SerializeStruct::serialize_field(
-                &mut __out,
-                "text",
-                &__rpc::serial::FieldOf::<0, Self, _>::new(f0),
-            )?;
-            __rpc::serde::ser::SerializeStruct::serialize_field(
-                &mut __out,
-                "at",
-                &__rpc::serial::FieldOf::<1, Self, _>::new(f1),
-            )?;
-            __rpc::serde::ser::SerializeStruct::serialize_field(
-                &mut __out,
-                "old",
-                &__rpc::serial::FieldOf::<2, Self, _>::new(f2),
-            )?;
-            __rpc::serde::ser::SerializeStruct::end(__out)
-        }
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<Self, __D::Error> {
-            __rpc::serial::record::<3, _, _>(__input, "Greeting")
-        }
-    }
-    impl __rpc::serial::HasField<0, String> for Greeting {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &String,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <String as __rpc::Field>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<String, __D::Error> {
-            <String as __rpc::Field>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::HasField<1, u64> for Greeting {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &u64,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <u64 as __rpc::Field>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<u64, __D::Error> {
-            <u64 as __rpc::Field>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::HasField<2, Option<pb::Old>> for Greeting {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &Option<pb::Old>,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
+    impl __rpc::record::Record<0> for Greeting {
+        const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
+            name: "Greeting",
+            fields: &["text", "at", "old"],
+            tags: &[1, 4, 5],
+        };
+        fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
+            <String as __rpc::Field>::emit_field(&self.text, 1, __sink);
+            <u64 as __rpc::Field>::emit_field(&self.at, 4, __sink);
             <Option<
                 pb::Old,
-            > as __rpc::prost_field::ProstField<_>>::serialize(__value, __out)
+            > as __rpc::prost_field::ProstField<_>>::emit_field(&self.old, 5, __sink);
         }
         #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<Option<pb::Old>, __D::Error> {
-            <Option<pb::Old> as __rpc::prost_field::ProstField<_>>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::Record<3> for Greeting {
-        const FIELDS: &'static [&'static str] = &["text", "at", "old"];
-        #[inline]
-        fn from_list<'de, __A: __rpc::serde::de::SeqAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            __rpc::Result::Ok(Self {
-                text: __rpc::serial::FieldOf::<
-                    0,
-                    Self,
-                    _,
-                >::element(&mut __input, "text")?,
-                at: __rpc::serial::FieldOf::<1, Self, _>::element(&mut __input, "at")?,
-                old: __rpc::serial::FieldOf::<2, Self, _>::element(&mut __input, "old")?,
-            })
-        }
-        fn from_map<'de, __A: __rpc::serde::de::MapAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            let mut f0 = __rpc::Option::None;
-            let mut f1 = __rpc::Option::None;
-            let mut f2 = __rpc::Option::None;
-            while let __rpc::Option::Some(__key) = __rpc::serial::key::<
-                3,
-                Self,
-                _,
-            >(&mut __input)? {
-                match __key {
-                    0 => {
-                        __rpc::serial::FieldOf::<
-                            0,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "text", &mut f0)?
+        fn assemble<'de, __S: __rpc::record::Source<'de>>(
+            __old: __rpc::Option<Self>,
+            __source: &mut __S,
+        ) -> __rpc::Result<Self, __S::Error> {
+            let mut __slots = match __old {
+                __rpc::Some(Self { text: f0, at: f1, old: f2 }) => {
+                    (__rpc::Some(f0), __rpc::Some(f1), __rpc::Some(f2))
+                }
+                _ => (__rpc::None, __rpc::None, __rpc::None),
+            };
+            if __S::HAS_KEYS {
+                while let __rpc::Some(__tag) = __S::key(__source) {
+                    match __tag {
+                        1 => {
+                            <String as __rpc::Field>::read_field(
+                                &mut __slots.0,
+                                __source,
+                            )
+                        }
+                        4 => <u64 as __rpc::Field>::read_field(&mut __slots.1, __source),
+                        5 => {
+                            <Option<
+                                pb::Old,
+                            > as __rpc::prost_field::ProstField<
+                                _,
+                            >>::read_field(&mut __slots.2, __source)
+                        }
+                        _ => __S::skip(__source),
                     }
-                    1 => {
-                        __rpc::serial::FieldOf::<
-                            1,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "at", &mut f1)?
-                    }
-                    2 => {
-                        __rpc::serial::FieldOf::<
-                            2,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "old", &mut f2)?
-                    }
-                    _ => __rpc::serial::skip(&mut __input)?,
                 }
             }
+            <String as __rpc::Field>::complete_field(&mut __slots.0, __source);
+            <u64 as __rpc::Field>::complete_field(&mut __slots.1, __source);
+            <Option<
+                pb::Old,
+            > as __rpc::prost_field::ProstField<
+                _,
+            >>::complete_field(&mut __slots.2, __source);
+            if let __rpc::Some(__error) = __S::error(__source) {
+                return __rpc::Result::Err(__error);
+            }
             __rpc::Result::Ok(Self {
-                text: __rpc::serial::present::<_, __A::Error>(f0, "text")?,
-                at: __rpc::serial::present::<_, __A::Error>(f1, "at")?,
-                old: __rpc::serial::present::<_, __A::Error>(f2, "old")?,
+                text: __rpc::record::filled(&mut __slots.0),
+                at: __rpc::record::filled(&mut __slots.1),
+                old: __rpc::record::filled(&mut __slots.2),
             })
         }
     }
@@ -386,14 +263,11 @@ const _: () = {
         fn put_fields(&self, out: &mut __rpc::BytesMut) {
             match self {
                 Self::Started => <() as __rpc::Value>::put_always(&(), 1, out),
-                Self::Moved { by: f0, of: f1 } => {
+                Self::Moved { .. } => {
                     __rpc::put_nested(
                         2,
                         out,
-                        |out| {
-                            <i32 as __rpc::Field>::put(f0, 1, out);
-                            <Box<Self> as __rpc::Field>::put(f1, 2, out);
-                        },
+                        |out| __rpc::record::put::<2, _>(self, out),
                     )
                 }
                 Self::Painted(f0) => <Color as __rpc::Value>::put_always(f0, 7, out),
@@ -422,31 +296,7 @@ const _: () = {
                             input
                                 .message(
                                     wire,
-                                    |input| {
-                                        let (mut f0, mut f1) = match old {
-                                            __rpc::Option::Some(Self::Moved { by: f0, of: f1 }) => {
-                                                (__rpc::Option::Some(f0), __rpc::Option::Some(f1))
-                                            }
-                                            _ => (__rpc::Option::None, __rpc::Option::None),
-                                        };
-                                        while let __rpc::Option::Some((tag, wire)) = input.key()? {
-                                            match tag {
-                                                1 => {
-                                                    <i32 as __rpc::Field>::take(&mut f0, wire, input)
-                                                        .map_err(|error| error.within("Event", "by"))?
-                                                }
-                                                2 => {
-                                                    <Box<Self> as __rpc::Field>::take(&mut f1, wire, input)
-                                                        .map_err(|error| error.within("Event", "of"))?
-                                                }
-                                                _ => input.skip(tag, wire)?,
-                                            }
-                                        }
-                                        __rpc::Result::Ok(Self::Moved {
-                                            by: <i32 as __rpc::Field>::finish(f0, input)?,
-                                            of: <Box<Self> as __rpc::Field>::finish(f1, input)?,
-                                        })
-                                    },
+                                    |input| __rpc::record::take::<2, _>(old, input),
                                 )
                                 .map_err(|error| error.within("Event", "moved"))?,
                         );
@@ -471,6 +321,53 @@ const _: () = {
             }
         }
     }
+    impl __rpc::record::Record<2> for Event {
+        const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
+            name: "Event",
+            fields: &["by", "of"],
+            tags: &[1, 2],
+        };
+        fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
+            if let __rpc::Some(Self::Moved { by: f0, of: f1 }) = __rpc::Some(self) {
+                <i32 as __rpc::Field>::emit_field(f0, 1, __sink);
+                <Box<Self> as __rpc::Field>::emit_field(f1, 2, __sink);
+            }
+        }
+        #[inline]
+        fn assemble<'de, __S: __rpc::record::Source<'de>>(
+            __old: __rpc::Option<Self>,
+            __source: &mut __S,
+        ) -> __rpc::Result<Self, __S::Error> {
+            let mut __slots = match __old {
+                __rpc::Some(Self::Moved { by: f0, of: f1 }) => {
+                    (__rpc::Some(f0), __rpc::Some(f1))
+                }
+                _ => (__rpc::None, __rpc::None),
+            };
+            if __S::HAS_KEYS {
+                while let __rpc::Some(__tag) = __S::key(__source) {
+                    match __tag {
+                        1 => <i32 as __rpc::Field>::read_field(&mut __slots.0, __source),
+                        2 => {
+                            <Box<
+                                Self,
+                            > as __rpc::Field>::read_field(&mut __slots.1, __source)
+                        }
+                        _ => __S::skip(__source),
+                    }
+                }
+            }
+            <i32 as __rpc::Field>::complete_field(&mut __slots.0, __source);
+            <Box<Self> as __rpc::Field>::complete_field(&mut __slots.1, __source);
+            if let __rpc::Some(__error) = __S::error(__source) {
+                return __rpc::Result::Err(__error);
+            }
+            __rpc::Result::Ok(Self::Moved {
+                by: __rpc::record::filled(&mut __slots.0),
+                of: __rpc::record::filled(&mut __slots.1),
+            })
+        }
+    }
     impl __rpc::serial::Serial for Event {
         fn write<__S: __rpc::serde::Serializer>(
             &self,
@@ -478,20 +375,8 @@ const _: () = {
         ) -> __rpc::serial::Written<__S> {
             match self {
                 Self::Started => __out.serialize_unit_variant("Event", 0, "Started"),
-                Self::Moved { by: f0, of: f1 } => {
-                    let mut __out = __out
-                        .serialize_struct_variant("Event", 1, "Moved", 2usize)?;
-                    __rpc::serde::ser::SerializeStructVariant::serialize_field(
-                        &mut __out,
-                        "by",
-                        &__rpc::serial::FieldOf::<0, Self, _>::new(f0),
-                    )?;
-                    __rpc::serde::ser::SerializeStructVariant::serialize_field(
-                        &mut __out,
-                        "of",
-                        &__rpc::serial::FieldOf::<1, Self, _>::new(f1),
-                    )?;
-                    __rpc::serde::ser::SerializeStructVariant::end(__out)
+                Self::Moved { .. } => {
+                    __rpc::record::write_variant::<2, _, _>(self, 1, "Moved", __out)
                 }
                 Self::Painted(__value) => {
                     __out
@@ -499,7 +384,7 @@ const _: () = {
                             "Event",
                             2,
                             "Painted",
-                            &__rpc::serial::FieldOf::<3, Self, _>::new(__value),
+                            &__rpc::serial::FieldOf::<0, Self, _>::new(__value),
                         )
                 }
                 Self::Unknown => __out.serialize_unit_variant("Event", 3, "Unknown"),
@@ -511,82 +396,7 @@ const _: () = {
             __rpc::serial::variants(__input, "Event")
         }
     }
-    impl __rpc::serial::HasField<0, i32> for Event {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &i32,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <i32 as __rpc::Field>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<i32, __D::Error> {
-            <i32 as __rpc::Field>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::HasField<1, Box<Self>> for Event {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &Box<Self>,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <Box<Self> as __rpc::Field>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<Box<Self>, __D::Error> {
-            <Box<Self> as __rpc::Field>::deserialize(__input)
-        }
-    }
-    impl __rpc::serial::Record<2> for Event {
-        const FIELDS: &'static [&'static str] = &["by", "of"];
-        #[inline]
-        fn from_list<'de, __A: __rpc::serde::de::SeqAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            __rpc::Result::Ok(Self::Moved {
-                by: __rpc::serial::FieldOf::<0, Self, _>::element(&mut __input, "by")?,
-                of: __rpc::serial::FieldOf::<1, Self, _>::element(&mut __input, "of")?,
-            })
-        }
-        fn from_map<'de, __A: __rpc::serde::de::MapAccess<'de>>(
-            mut __input: __A,
-        ) -> __rpc::Result<Self, __A::Error> {
-            let mut f0 = __rpc::Option::None;
-            let mut f1 = __rpc::Option::None;
-            while let __rpc::Option::Some(__key) = __rpc::serial::key::<
-                2,
-                Self,
-                _,
-            >(&mut __input)? {
-                match __key {
-                    0 => {
-                        __rpc::serial::FieldOf::<
-                            0,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "by", &mut f0)?
-                    }
-                    1 => {
-                        __rpc::serial::FieldOf::<
-                            1,
-                            Self,
-                            _,
-                        >::entry(&mut __input, "of", &mut f1)?
-                    }
-                    _ => __rpc::serial::skip(&mut __input)?,
-                }
-            }
-            __rpc::Result::Ok(Self::Moved {
-                by: __rpc::serial::present::<_, __A::Error>(f0, "by")?,
-                of: __rpc::serial::present::<_, __A::Error>(f1, "of")?,
-            })
-        }
-    }
-    impl __rpc::serial::HasField<3, Color> for Event {
+    impl __rpc::serial::HasField<0, Color> for Event {
         #[inline]
         fn write<__S: __rpc::serde::Serializer>(
             __value: &Color,
@@ -615,9 +425,9 @@ const _: () = {
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Started),
-                1 => __rpc::serial::record_variant::<2, _, _>(__input),
+                1 => __rpc::record::read_variant::<2, _, _>(__input),
                 2 => {
-                    __rpc::serial::FieldOf::<3, Self, _>::variant(__input)
+                    __rpc::serial::FieldOf::<0, Self, _>::variant(__input)
                         .map(Self::Painted)
                 }
                 3 => __input.unit_variant().map(|()| Self::Unknown),
