@@ -13,7 +13,6 @@ use std::{
 pub struct PacedFile {
     file: File,
     unsynced_bytes: usize,
-    is_cached: bool,
 }
 
 impl PacedFile {
@@ -23,16 +22,7 @@ impl PacedFile {
         Self {
             file,
             unsynced_bytes: 0,
-            is_cached: true,
         }
-    }
-
-    /// Removes synced data from the page cache, for a file that is not read soon. The system then reuses the same memory, and keeps the
-    /// databases cached.
-    #[must_use]
-    pub const fn uncached(mut self) -> Self {
-        self.is_cached = false;
-        self
     }
 
     /// Returns the file.
@@ -49,11 +39,6 @@ impl Write for PacedFile {
         if self.unsynced_bytes >= SYNC_BYTES {
             self.file.sync_data()?;
             self.unsynced_bytes = 0;
-            if !self.is_cached {
-                // Only a hint: the data is on the disk in any case.
-                #[cfg(all(feature = "node-host", target_os = "linux"))]
-                let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
-            }
         }
         Ok(written)
     }

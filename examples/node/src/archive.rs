@@ -15,12 +15,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use blixard_services::paced_file::PacedFile;
 use rcgen::date_time_ymd;
 use serde::Deserialize;
 use tar::{Archive, EntryType, Header};
 
-use crate::quoted::quoted;
+use crate::{direct_file::DirectFile, quoted::quoted};
 
 /// Description of a backup: its first file.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -55,7 +54,7 @@ pub struct ArchiveWriter {
     path: PathBuf,
     /// Name of the file until it is complete. Deleted on drop.
     draft: PathBuf,
-    out: PacedFile,
+    out: DirectFile,
     /// Content of [`SUMS`].
     sums: String,
     current: Option<Current>,
@@ -102,7 +101,7 @@ impl ArchiveWriter {
         Ok(Self {
             path: path.to_owned(),
             draft,
-            out: PacedFile::new(file).uncached(),
+            out: DirectFile::new(file),
             sums: String::new(),
             current: None,
         })
@@ -126,7 +125,7 @@ impl ArchiveWriter {
         header.set_mode(0o600);
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         header.set_mtime(since.unwrap_or_default().as_secs());
-        let offset = self.out.stream_position()?;
+        let offset = self.out.size_bytes();
         self.out.write_all(header.as_bytes())?;
         self.current = Some(Current {
             path: path.to_owned(),
@@ -167,9 +166,8 @@ impl ArchiveWriter {
             .write_all(&[0; BLOCK_BYTES as usize][..padding as usize])?;
         current.header.set_size(size_bytes);
         current.header.set_cksum();
-        self.out.seek(SeekFrom::Start(current.offset))?;
-        self.out.write_all(current.header.as_bytes())?;
-        self.out.seek(SeekFrom::End(0))?;
+        self.out
+            .overwrite(current.offset, current.header.as_bytes())?;
         let hash = current.hasher.finalize().to_hex();
         let _ = writeln!(self.sums, "{hash}  {}", current.path);
         Ok(())
@@ -186,11 +184,9 @@ impl ArchiveWriter {
         self.data(sums.as_bytes())?;
         self.end(sums.len() as u64)?;
         self.out.write_all(&[0; END_BYTES as usize])?;
-        let file = self.out.get_ref();
-        file.sync_all()?;
-        let size_bytes = file.metadata()?.len();
+        self.out.finish()?;
         fs::rename(&self.draft, &self.path)?;
-        Ok(size_bytes)
+        Ok(self.out.size_bytes())
     }
 }
 

@@ -20,6 +20,7 @@ pub mod command;
 pub mod config;
 mod config_file;
 pub mod dialler;
+mod direct_file;
 pub mod directory;
 mod disabled;
 pub mod enter;

@@ -136,8 +136,9 @@ impl Cluster {
         fs::remove_file(archive).unwrap();
 
         let load = Load::start(&self.client(), WRITERS, VALUE_BYTES);
+        let alone = async || measured(&load, async || sleep(ALONE).await).await.rate();
+        let mut before = alone().await;
         for _ in 0..BACKUPS {
-            let alone = measured(&load, async || sleep(ALONE).await).await;
             let archive = archives.join("backup.tar");
             let began = Instant::now();
             let with = measured(&load, async || {
@@ -153,11 +154,15 @@ impl Cluster {
             .await;
             let took = began.elapsed();
             fs::remove_file(archive).unwrap();
+            // The writes become slower as their number grows, so the comparison uses the periods on both sides.
+            let after = alone().await;
+            let without = f64::midpoint(before, after);
+            before = after;
             println!(
                 "backup: {:.0} MiB/s; writes at {:.2}x ({:.0}/s without, {:.0}/s during the backup)",
                 mib as f64 / took.as_secs_f64(),
-                with.rate() / alone.rate(),
-                alone.rate(),
+                with.rate() / without,
+                without,
                 with.rate()
             );
         }

@@ -98,11 +98,14 @@ impl Cluster {
         is_done.store(true, Ordering::Relaxed);
         let written = writers.join_all().await;
         let after = processes(machines).await;
+        let mut done: Vec<_> = written.iter().flat_map(|it| &it.done).collect();
+        done.sort();
+        let gap = done.windows(2).map(|it| *it[1] - *it[0]).max().unwrap();
         println!(
-            "{ROUNDS} rolling restarts: {} of {RUNNING} machines restarted; {} of {} writes failed; longest write {:.0?}; slowest SIGTERM {slowest_stop:.0?}",
+            "{ROUNDS} rolling restarts: {} of {RUNNING} machines restarted; {} writes failed, {} succeeded; longest gap {gap:.2?}; slowest write {:.2?}; slowest SIGTERM {slowest_stop:.2?}",
             before.iter().zip(&after).filter(|(a, b)| a != b).count(),
             written.iter().map(|it| it.failed).sum::<usize>(),
-            written.iter().map(|it| it.all).sum::<usize>(),
+            done.len(),
             written.iter().map(|it| it.longest).max().unwrap(),
         );
         for (vms, name) in machines {
@@ -131,7 +134,8 @@ async fn processes(machines: &[(VmsClient, String)]) -> Vec<u32> {
 
 #[derive(Default)]
 struct Written {
-    all: usize,
+    /// Times of the acknowledgements.
+    done: Vec<Instant>,
     failed: usize,
     longest: Duration,
 }
@@ -151,11 +155,13 @@ async fn write(nodes: Vec<KvClient>, first: usize, is_done: Arc<AtomicBool>) -> 
                 break;
             }
         }
-        written.all += 1;
         written.longest = written.longest.max(began.elapsed());
-        if let Err(status) = result {
-            println!("  failed: {status}");
-            written.failed += 1;
+        match result {
+            Ok(()) => written.done.push(Instant::now()),
+            Err(status) => {
+                println!("  failed: {status}");
+                written.failed += 1;
+            }
         }
     }
     written
