@@ -295,7 +295,11 @@ async fn a_guest_with_incomplete_memory_is_not_resumed_by_the_next_daemon() {
     let node = Node::of(node.folder).await;
     let reason = until(&node.vms, "a", VmState::Failed).await.reason.unwrap();
     assert!(reason.message.contains("could not be loaded"), "{reason:?}");
-    // The keeper ends the process before it restores the disks.
+    // The start returns the disks to their state before the restore, and removes the way back.
+    node.start("a").await;
+    node.stop("a").await;
+    on_disks(&node, "read -P 2 0 4k");
+    assert!(!run.join("blixard.undo").exists() && !run.join("loading").exists());
     let restored = node
         .vms
         .restore_snapshot("a".into(), "s".into(), Change::default());

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Code, Result, Status};
 
 use super::placeholder;
 use crate::vm::{
@@ -66,7 +66,10 @@ async fn check_on_node(
     wanted: &Hardware,
 ) -> Result<()> {
     check_state(record)?;
-    hypervisor.check(spec, false).await?;
+    // A guest can write anything to its disks, so their content must not prevent other changes.
+    if (&spec.disks, &spec.kernel) != (&record.spec.disks, &record.spec.kernel) {
+        hypervisor.check(spec, false).await?;
+    }
     let id = record.id()?;
     let supported = hypervisor.hardware(&id, spec, wanted).await;
     check_supported(wanted, &supported)?;
@@ -75,11 +78,22 @@ async fn check_on_node(
     }
     hypervisor.settle(&id, &record.spec)?;
     let is_added = |disk: &Disk| !disk.read_only && !record.spec.disks.contains(disk);
-    // The list fails if the disks do not support snapshots.
-    if spec.disks.iter().any(is_added)
-        && let Ok(snapshots) = hypervisor.snapshots(&id, &record.spec).await
-        && let Some(snapshot) = snapshots.first()
-    {
+    if !spec.disks.iter().any(is_added) {
+        return Ok(());
+    }
+    let snapshots = match hypervisor.snapshots(&id, &record.spec).await {
+        // The disks do not support snapshots, or a file that is being replaced is gone.
+        Err(status)
+            if matches!(
+                status.code(),
+                Code::FailedPrecondition | Code::NotFound | Code::Unimplemented
+            ) =>
+        {
+            Vec::new()
+        }
+        listed => listed?,
+    };
+    if let Some(snapshot) = snapshots.first() {
         return Err(Status::failed_precondition(format!(
             "{} has snapshots such as {}, which a new writable disk does not contain: delete them first, or add the disk as read-only",
             record.name, snapshot.name

@@ -28,8 +28,8 @@ use super::{
     probe::{self, KvmDevice},
     snapshot::{self, Disks},
     system::{
-        LOADING, LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id, failed_in,
-        memory_bytes, private_command, process, remove_file, socket,
+        LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id, failed_in, memory_bytes,
+        private_command, process, remove_file, socket,
     },
 };
 use crate::{
@@ -198,6 +198,10 @@ impl Qemu {
         )?;
         let folder = self.folder(id.uuid);
         let lock = self.alone(id).await?;
+        if snapshot::was_interrupted(&folder) {
+            let disks = self.disks(spec, &folder, &self.limits.changes)?;
+            disks.undo_interrupted().await?;
+        }
         snapshot::check_whole(&folder)?;
         bases.overlay(spec, &folder)?;
         let log = (|| {
@@ -207,7 +211,6 @@ impl Qemu {
                 socket::AGENT,
                 socket::WIRE,
                 socket::DISKS,
-                LOADING,
             ] {
                 remove_file(&folder.join(old))?;
             }

@@ -49,7 +49,11 @@ impl Origin {
     /// Notes that a snapshot was created in this process.
     pub(crate) fn note(&self, folder: &Path, snapshot: &Snapshot) {
         let hardware = self.hardware.join("\n");
-        let text = format!("{}\n{}\n{hardware}\n", stamp(snapshot), self.process);
+        let text = format!(
+            "{FORMAT}\n{}\n{}\n{hardware}\n",
+            stamp(snapshot),
+            self.process
+        );
         // A snapshot can be restored without its note.
         let _ = write_file(&path(folder, &snapshot.name), text.as_bytes());
     }
@@ -65,7 +69,7 @@ impl Origin {
     pub(crate) fn check(&self, folder: &Path, snapshot: &Snapshot) -> Result<bool> {
         let text = fs::read_to_string(path(folder, &snapshot.name)).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        let [noted, process, hardware @ ..] = &lines[..] else {
+        let [FORMAT, noted, process, hardware @ ..] = &lines[..] else {
             return Ok(false);
         };
         if *noted != stamp(snapshot) || !text.ends_with('\n') {
@@ -97,3 +101,6 @@ fn stamp(snapshot: &Snapshot) -> String {
 fn path(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("snapshot-{name}"))
 }
+
+/// First line of a note. Notes in another format are ignored.
+const FORMAT: &str = "blixard snapshot note, format 1";

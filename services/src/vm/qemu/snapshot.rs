@@ -7,12 +7,14 @@
 //! started.
 //!
 //! QEMU reverts the disks before it loads the memory, which can fail after any change of QEMU or of the hardware. Unless the same process
-//! has created the snapshot, the current state is therefore saved first, and is loaded again after a failure.
+//! has created the snapshot of a single disk, the current state is therefore saved first, and is loaded again after a failure. If that
+//! work is interrupted, [`Disks::undo_interrupted`] completes it before the disks are used again.
 
 use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, Write as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::{Output, Stdio},
     time::{Duration, SystemTime},
@@ -135,6 +137,9 @@ impl<'a> Disks<'a> {
                 "the name of a snapshot needs at least one character that is not a digit, because QEMU would take it for an id",
             ));
         }
+        if guest.is_none() && was_interrupted(self.folder) {
+            self.undo_interrupted().await?;
+        }
         if work == SnapshotWork::Delete {
             Origin::forget(self.folder, name);
         }
@@ -178,20 +183,12 @@ impl<'a> Disks<'a> {
                 )));
             }
             (SnapshotWork::Restore, Some(snapshot)) => {
-                if !Origin::of(guest, spec)
-                    .await?
-                    .check(self.folder, &snapshot)?
-                {
+                let origin = Origin::of(guest, spec).await?;
+                if !origin.check(self.folder, &snapshot)? || self.disks.len() > 1 {
                     return self.restore_or_undo(guest, name).await.map(|()| true);
                 }
-                self.begin_restoring(name)?;
                 let loaded = self.job(guest, LOAD, name).await;
                 guest.forget_agent();
-                // QEMU loads the memory after all disks, so the disks are consistent when this error occurs.
-                let is_whole = |status: &Status| status.message().contains("loading VM state");
-                if loaded.as_ref().err().is_none_or(is_whole) {
-                    self.end_restoring()?;
-                }
                 loaded?;
             }
             (SnapshotWork::Delete, _) => {
@@ -208,9 +205,11 @@ impl<'a> Disks<'a> {
     async fn restore_or_undo(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {
         // Otherwise the guest would write to its disks between the two jobs.
         let runs = guest.command("query-status").await?["running"] == true;
+        let note = self.folder.join(UNDO);
+        create_file(&note).map_err(|error| not_noted(self.folder, &error))?;
         guest.command("stop").await?;
         let restored = match self.save(guest, UNDO).await {
-            Ok(()) => self.load_with_note(guest, name).await,
+            Ok(()) => self.load_or_undo(guest, name).await,
             Err(status) => Err(Status::new(
                 status.code(),
                 format!(
@@ -219,31 +218,65 @@ impl<'a> Disks<'a> {
                 ),
             )),
         };
-        // If QEMU does not answer, the keeper finds out. The next restore replaces a snapshot that remains.
-        let _ = self.job(guest, DELETE, UNDO).await;
+        if self.folder.join(LOADING).exists() {
+            // The disks still need the way back, and the guest must not continue.
+            return restored;
+        }
+        // If QEMU does not answer, the keeper finds out. The next start deletes a snapshot that remains.
+        if self.job(guest, DELETE, UNDO).await.is_ok() {
+            let _ = remove_file(&note);
+        }
         if runs {
             let _ = guest.command("cont").await;
         }
         restored
     }
 
-    /// If the daemon ends meanwhile, the note keeps the next daemon from resuming a guest with incomplete memory.
-    async fn load_with_note(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {
-        let note = self.folder.join(LOADING);
-        create_file(&note).map_err(|error| not_noted(self.folder, &error))?;
-        let loaded = self.load_or_undo(guest, name).await;
-        remove_file(&note).map_err(|error| not_noted(self.folder, &error))?;
-        loaded
+    /// Returns the disks to their state before an interrupted restore, and deletes that state's snapshot. The machine must have no process.
+    pub(crate) async fn undo_interrupted(&self) -> Result<()> {
+        let inode = |name| fs::metadata(self.folder.join(name)).map(|it| it.ino()).ok();
+        // Each start creates a new log. After a start by 0.1.0, which ignores the note, the saved state would be outdated.
+        if inode(LOADING).is_some() && inode(LOADING) == inode(LOG) {
+            for disk in &self.disks {
+                if self.of_one(disk).await?.contains_key(UNDO) {
+                    self.snapshot(disk, "-a", UNDO).await?;
+                }
+            }
+            self.end_restoring()?;
+        }
+        self.end_loading()?;
+        self.delete(UNDO).await?;
+        remove_file(&self.folder.join(UNDO)).map_err(|error| not_noted(self.folder, &error))
+    }
+
+    /// Notes that the disks and the memory may be incomplete. The note is a second name of the log, which ties it to this process.
+    fn begin_loading(&self) -> Result<()> {
+        fs::hard_link(self.folder.join(LOG), self.folder.join(LOADING))
+            .and_then(|()| File::open(self.folder)?.sync_all())
+            .map_err(|error| not_noted(self.folder, &error))
+    }
+
+    fn end_loading(&self) -> Result<()> {
+        remove_file(&self.folder.join(LOADING))
+            .and_then(|()| File::open(self.folder)?.sync_all())
+            .map_err(|error| not_noted(self.folder, &error))
     }
 
     async fn load_or_undo(&self, guest: &mut QemuGuest, name: &str) -> Result<()> {
         self.begin_restoring(name)?;
+        if let Err(status) = self.begin_loading() {
+            return self
+                .end_loading()
+                .and_then(|()| self.end_restoring())
+                .and(Err(status));
+        }
         let log = self.folder.join(LOG);
         let log_bytes = || fs::metadata(&log).map_or(0, |found| found.len());
         let before = log_bytes();
         let Err(status) = self.job(guest, LOAD, name).await else {
             guest.forget_agent();
-            return self.end_restoring();
+            self.end_restoring()?;
+            return self.end_loading();
         };
         // QEMU writes the cause only to its log.
         let said = tail(&log, log_bytes().saturating_sub(before).min(MAX_SAID_BYTES));
@@ -251,14 +284,14 @@ impl<'a> Disks<'a> {
         let why = said.lines().next().unwrap_or_else(|| status.message());
         let why = format!("QEMU cannot load the memory of the snapshot {name} ({why})");
         let result = if self.job(guest, LOAD, UNDO).await.is_ok() {
+            self.end_restoring()?;
+            self.end_loading()?;
             "nothing was changed: edit the machine to match the snapshot, or stop it to restore only its disks"
         } else {
             guest.kill_with(format!("{why}, and has ended")).await;
-            self.apply(UNDO).await?;
-            self.delete(UNDO).await?;
+            self.undo_interrupted().await?;
             "the guest has ended, but its disks are unchanged: start the machine"
         };
-        self.end_restoring()?;
         Err(Status::failed_precondition(format!("{why}; {result}")))
     }
 
@@ -277,13 +310,6 @@ impl<'a> Disks<'a> {
             arguments["vmstate"] = nodes[0].into();
         }
         guest.job(job, arguments).await
-    }
-
-    async fn apply(&self, name: &str) -> Result<()> {
-        for disk in &self.disks {
-            self.snapshot(disk, "-a", name).await?;
-        }
-        Ok(())
     }
 
     async fn any_has(&self, name: &str) -> Result<bool> {
@@ -448,8 +474,18 @@ impl<'a> Disks<'a> {
     }
 }
 
+/// Returns whether a restore with a guest has left its way back on the disks.
+pub(crate) fn was_interrupted(folder: &Path) -> bool {
+    folder.join(UNDO).exists()
+}
+
 /// Checks that no restore was interrupted, which would have left the disks inconsistent.
 pub(crate) fn check_whole(folder: &Path) -> Result<()> {
+    if folder.join(LOADING).exists() {
+        return Err(Status::failed_precondition(
+            "restoring a snapshot was interrupted: start the machine, which returns its disks to their previous state",
+        ));
+    }
     match fs::read_to_string(folder.join(RESTORING)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         name => Err(Status::failed_precondition(format!(
@@ -468,7 +504,8 @@ fn not_noted(folder: &Path, error: &io::Error) -> Status {
 /// Name of a file that exists while disks are being restored. It contains the name of the snapshot.
 pub(crate) const RESTORING: &str = "restoring";
 
-/// Name of the snapshot with the state before a restore. Callers cannot use this name, because it contains a dot.
+/// Name of the snapshot with the state before a restore, and of an empty file that exists as long as the snapshot may exist. Callers cannot
+/// use this name, because it contains a dot.
 const UNDO: &str = "blixard.undo";
 const SAVE: &str = "snapshot-save";
 const LOAD: &str = "snapshot-load";

@@ -468,7 +468,7 @@ impl Guest for QemuGuest {
             // The guest is neither in its previous state nor in that of the snapshot.
             "restore-vm" => self.has_ended(
                 Cause::Killed,
-                "a snapshot could not be loaded completely: start the machine, with its disks from the snapshot",
+                "a snapshot could not be loaded completely: start the machine, which returns its disks to their previous state",
             ),
             "internal-error" => self.has_ended(Cause::Killed, "QEMU cannot run it: internal-error"),
             "io-error" => GuestState::Paused(Some(self.disk_error().await)),
