@@ -81,6 +81,11 @@ async fn the_store_works_on_every_member() {
         assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     }
 
+    for (command, result) in [("add 2", "already"), ("replace 2", "nothing was changed")] {
+        user.ok("blixard member lead 1").await;
+        let printed = user.ok(&format!("blixard member {command}")).await;
+        assert!(printed.contains(result), "{printed}");
+    }
     user.json("blixard member lead 3").await;
     nodes[2].child.kill().await.unwrap();
     assert_eq!(user.ok("blixard kv get b").await, "-1");
@@ -105,14 +110,25 @@ async fn the_commands_in_the_manual_operate_a_machine() {
     if !installed("qemu-system-x86_64") {
         return;
     }
-    let (user, _nodes) = cluster(2).await;
+    let manual = include_str!("../../docs/OPERATING.md");
+    let (mut user, mut nodes) = (User::new(), Vec::new());
+    let block = manual.split_once("```sh demo\n").unwrap().1;
+    for line in block.lines().take_while(|it| *it != "```") {
+        let line = line.split('#').next().unwrap().trim();
+        if let Some(folder) = line.strip_prefix("export BLIXARD_CLUSTER=") {
+            user.set("BLIXARD_CLUSTER", folder);
+        } else if let Some(command) = line.strip_suffix('&') {
+            nodes.push(user.start("READY", &format!("{command} 2>>log")).await);
+        } else {
+            user.ok(line).await;
+        }
+    }
     user.write(
         "demo/images/nano.elf",
         include_bytes!("../../services/guest/nano.elf"),
     );
     user.write("demo/images/disk.raw", vec![1; 1 << 20]);
     user.write("terminal.py", include_str!("terminal.py"));
-    let manual = include_str!("../../docs/OPERATING.md");
     let steps = manual
         .split("```console")
         .skip(1)
@@ -138,6 +154,8 @@ async fn the_commands_in_the_manual_operate_a_machine() {
         user.json("blixard vm snapshot ls web").await[0]["name"],
         "fresh"
     );
+    user.ok("blixard vm snapshot rm web fresh").await;
+    assert_eq!(user.json("blixard vm snapshot ls web").await, json!([]));
     let mut watch = user.spawn("blixard vm watch");
     assert!(watch.line().await.starts_with("web on node 2: stopped"));
     let first = user.json("blixard vm start web").await;
@@ -162,7 +180,7 @@ async fn the_commands_in_the_manual_operate_a_machine() {
         ("vm show wbe", 1, "blixard vm ls"),
         ("vm ls -n 9", 2, "no node 9"),
         ("vm delete web -n 2", 1, "FAILED_PRECONDITION"),
-        ("vm edit web -n 2 --memory 64M", 1, "stop it first"),
+        ("vm edit web -n 2 --memory 96M", 1, "stop it first"),
         ("vm create x --kernel disk.raw", 1, "kernel"),
         ("vm console web -n 1", 1, "blixard vm start"),
         ("vm move web 1 -n 2", 1, "web"),

@@ -1,9 +1,15 @@
 //! [`Nodes`]: the nodes to which a command applies.
 
-use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use blixard_node::{Failure, command::default_folder, status::Admin};
+use blixard_node::{Failure, command::default_folder, files::write_members, status::Admin};
 use blixard_rpc::{Channel, Code, Status, runner::Prefer};
+use blixard_services::cluster::{ClusterAdmin as _, MemberStatus};
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::json;
@@ -68,7 +74,7 @@ impl NodeArgs {
         output: Output,
         command: impl AsyncFnOnce(&Nodes) -> Result<()>,
     ) -> Result<()> {
-        let admin = Admin::preferring(Prefer::Grpc, &self.cluster.folder()?)
+        let admin = with_current_members(&self.cluster.folder()?)
             .await
             .map_err(failure)?;
         let nodes = Nodes {
@@ -79,13 +85,34 @@ impl NodeArgs {
         if let Some(id) = self.node.filter(|id| !nodes.channels.contains_key(id)) {
             let known = nodes.channels.keys();
             return Err(Error::usage(format!(
-                "there is no node {id}, but {known:?}; `blixard member ls` updates this list"
+                "there is no node {id}, but {known:?}; `blixard member ls` lists the nodes"
             )));
         }
         let result = command(&nodes).await;
         let _ = timeout(CLOSE_PATIENCE, admin.close()).await;
         result
     }
+}
+
+/// Opens the client of a folder, and updates the folder if nodes have joined or left. That needs a leader and the role `operator`.
+async fn with_current_members(folder: &Path) -> Result<Admin, Failure> {
+    let admin = Admin::preferring(Prefer::Grpc, folder).await?;
+    let list = async { admin.cluster().await.ok()?.list().await.ok() };
+    let list = timeout(MEMBERS_PATIENCE, list).await.ok().flatten();
+    let Some(list) = list.filter(|it| it.leader.is_some()) else {
+        return Ok(admin);
+    };
+    let members = list
+        .members
+        .iter()
+        .filter(|it| it.status != MemberStatus::Joined);
+    if members.map(|it| &it.id).eq(admin.channels.keys())
+        || write_members(folder, &list.members).is_err()
+    {
+        return Ok(admin);
+    }
+    let _ = timeout(CLOSE_PATIENCE, admin.close()).await;
+    Admin::preferring(Prefer::Grpc, folder).await
 }
 
 pub(crate) struct Nodes {
@@ -224,4 +251,5 @@ pub(super) fn failure(error: Failure) -> Error {
 }
 
 const PATIENCE: Duration = Duration::from_secs(5);
+const MEMBERS_PATIENCE: Duration = Duration::from_secs(1);
 const CLOSE_PATIENCE: Duration = Duration::from_millis(50);

@@ -15,6 +15,7 @@ use blixard_raft_cluster::{
     node::Failure,
 };
 use blixard_rpc::transport::iroh::EndpointId;
+use blixard_services::raft::MAX_CLUSTER_BYTES;
 use clap::Args;
 
 use crate::{
@@ -123,6 +124,7 @@ pub fn init(folder: &Path, nodes: u64) -> Result<(), Failure> {
 ///
 /// Returns an error if an option is invalid, if the folder already contains a cluster, or if it cannot be written.
 pub fn create(options: &Options) -> Result<(), Failure> {
+    check_name(&options.cluster)?;
     let folder = &options.folder;
     let on_hosts = !options.hosts.is_empty();
     // The folder with the files of the administrator, and of all nodes on this machine.
@@ -173,20 +175,41 @@ pub(crate) fn create_first(
     host: &str,
     port: u16,
 ) -> Result<PathBuf, Failure> {
-    let not_a_host = || format!("--listen {host}: this is no name or IP address of this host");
+    check_name(cluster)?;
     // Other nodes join over iroh, which needs an IP address.
-    let address = (host, port)
-        .to_socket_addrs()
-        .ok()
-        .and_then(|mut it| it.next());
-    let address = address.filter(|_| is_host(host)).ok_or_else(not_a_host)?;
-    let mut names = vec![host.to_owned(), address.ip().to_string()];
+    let mut names = vec![host.to_owned(), own_address(host)?.to_string()];
     names.dedup();
     let places = on_other_hosts(&[Host { id: 1, names }], port)?;
     create_folder(admin)?;
     let home = |_| Home::of_its_own(home.to_owned(), home);
     write(cluster, admin, places, home)?;
     Ok(home(1).file)
+}
+
+/// Resolves the value of `--listen`.
+pub(crate) fn own_address(host: &str) -> Result<IpAddr, Failure> {
+    let found = (host, 0).to_socket_addrs().into_iter().flatten();
+    let best = found.map(|it| it.ip()).min_by_key(IpAddr::is_loopback);
+    match best.filter(|_| is_host(host)) {
+        None => Err(format!("--listen {host}: this is no name or IP address of a host").into()),
+        // Debian maps the name of a host to 127.0.1.1.
+        Some(ip) if ip.is_loopback() && host != "localhost" && host.parse::<IpAddr>().is_err() => Err(format!(
+            "--listen {host}: the name stands for {ip} here, which other hosts cannot reach: use the IP address of this host"
+        )
+        .into()),
+        Some(ip) => Ok(ip),
+    }
+}
+
+fn check_name(cluster: &str) -> Result<(), Failure> {
+    if (1..=MAX_CLUSTER_BYTES).contains(&cluster.len()) {
+        return Ok(());
+    }
+    Err(format!(
+        "the name of a cluster has 1 to {MAX_CLUSTER_BYTES} bytes, not {}",
+        cluster.len()
+    )
+    .into())
 }
 
 /// Writes the files of the nodes, and those of the administrator to the folder `admin`.

@@ -16,7 +16,7 @@ use std::{
 
 use clap::Args;
 
-use crate::{Failure, init, join, status};
+use crate::{Failure, authority, init, join, status};
 
 /// Arguments of `node install`.
 #[derive(Args, Debug)]
@@ -48,6 +48,8 @@ pub async fn run(options: &Options) -> Result<(), Failure> {
     fs::set_permissions(CONFIG, Permissions::from_mode(0o644))?;
     fs::remove_file(written)?;
     fs::copy(EXAMPLE_GUEST, Path::new(HOME).join("images/nano.elf"))?;
+    // A mount point exists already, and may be readable for all users.
+    fs::set_permissions(HOME, Permissions::from_mode(0o700))?;
     execute("chown", &["--recursive", "blixard:", HOME])?;
 
     execute("systemctl", &["enable", "--quiet", "--now", "blixard"]).map_err(|error| {
@@ -79,9 +81,7 @@ fn check_host() -> Result<(), Failure> {
     if !sd_notify::booted()? {
         return Err("systemd does not run on this host; without it, use `init` and `run`".into());
     }
-    // An interrupted attempt to join continues with its keys.
-    let mut files = fs::read_dir(HOME).into_iter().flatten().flatten();
-    let has_data = files.any(|it| it.file_name() != "joining");
+    let has_data = Path::new(HOME).exists() && !join::is_unused(Path::new(HOME))?;
     if has_data || Path::new(CONFIG).exists() || Path::new(ADMIN).exists() {
         return Err(format!(
             "this host has a node already: `systemctl status blixard` shows its state; to begin again, stop its machines and the service, and move {HOME} and {ETC} away"
@@ -103,8 +103,9 @@ async fn write_node(options: &Options) -> Result<PathBuf, Failure> {
     match join::enrol(token, home, listen, Some(options.port)).await? {
         (_, Some((_, file))) => Ok(file),
         (_, None) => {
-            // The folder contains only the files of the client.
-            fs::remove_dir_all(home)?;
+            fs::remove_dir_all(home.join("client"))?;
+            fs::remove_file(home.join("members"))?;
+            fs::remove_file(home.join(authority::CERTIFICATE_FILE))?;
             Err("the token was for a client: create another one with `--role node`".into())
         }
     }

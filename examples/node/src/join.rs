@@ -1,8 +1,9 @@
 //! Joins a cluster with a token: creates the keys, gets a certificate, and writes the files of a node or a client.
 
 use std::{
+    ffi::OsString,
     fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -24,7 +25,7 @@ use rcgen::{KeyPair, PublicKeyData as _};
 use crate::{
     authority::{CERTIFICATE_FILE, KEY_FILE},
     enter, files,
-    init::PORT,
+    init::{PORT, own_address},
     program::program,
     token::{Token, hex},
 };
@@ -142,6 +143,18 @@ fn may_differ(status: &Status) -> bool {
     )
 }
 
+/// Returns whether a folder contains at most the files of an interrupted attempt to join, and those of a new file system.
+pub(crate) fn is_unused(folder: &Path) -> io::Result<bool> {
+    let is_harmless = |name: OsString| {
+        ["joining", "joining.tmp", "lost+found"]
+            .iter()
+            .any(|it| name == *it)
+    };
+    Ok(fs::read_dir(folder)?
+        .flatten()
+        .all(|it| is_harmless(it.file_name())))
+}
+
 /// Keys of the new peer, in a folder that is renamed after the peer was admitted.
 struct Keys {
     folder: PathBuf,
@@ -154,7 +167,7 @@ impl Keys {
     fn open(parent: &Path) -> Result<Self, Failure> {
         let folder = parent.join("joining");
         if !folder.exists() {
-            if fs::read_dir(parent)?.next().is_some() {
+            if !is_unused(parent)? {
                 let parent = parent.display();
                 return Err(format!("{parent} is not empty: choose a new folder").into());
             }
@@ -201,16 +214,13 @@ struct Place {
 impl Place {
     /// Chooses the addresses. On the loopback interface, where other nodes may run, any free ports are used.
     fn choose(token: &Token, listen: Option<&str>, port: Option<u16>) -> Result<Self, Failure> {
-        let address = match listen {
-            Some(host) => (host, 0)
-                .to_socket_addrs()
-                .ok()
-                .and_then(|mut it| it.next()),
-            None => token.members.first().and_then(|it| route(it.1).ok()),
+        let routed = || token.members.first().and_then(|it| route(it.1).ok());
+        let ip = match listen {
+            Some(host) => own_address(host)?,
+            None => routed()
+                .ok_or("the address of this machine is not known: set it with --listen HOST")?
+                .ip(),
         };
-        let address =
-            address.ok_or("the address of this machine is not known: set it with --listen HOST")?;
-        let ip = address.ip();
         let (all, port) = match ip {
             ip if ip.is_loopback() => (ip, port.unwrap_or_default()),
             // A host may not know its public address, for example behind a NAT.

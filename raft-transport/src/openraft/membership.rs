@@ -270,8 +270,8 @@ where
         })
     }
 
-    /// Transfers the leadership before a planned stop, so that the cluster needs no election timeout. The next leader is the voter that
-    /// answers first. Returns its id, or `None` if this member does not lead or is the only voter.
+    /// Transfers the leadership before a planned stop, so that the cluster needs no election timeout. The next leader is the first voter that
+    /// answers and is up to date. Returns its id, or `None` if this member does not lead or is the only voter.
     ///
     /// # Errors
     /// Returns `UNAVAILABLE` if no other voter answers, and the errors of [`transfer`](Self::transfer).
@@ -279,25 +279,25 @@ where
         let Ok(metrics) = self.leading() else {
             return Ok(None);
         };
-        let others = voters(&metrics).into_iter().filter(|id| *id != metrics.id);
-        let mut answers: FuturesUnordered<_> = others
-            .map(|id| async move { (id, self.inquire(id).await) })
-            .collect();
-        if answers.is_empty() {
+        let mut others = voters(&metrics);
+        others.remove(&metrics.id);
+        if others.is_empty() {
             return Ok(None);
         }
-        // A voter that is far behind would delay all writes until it has caught up.
-        let is_close = |last: Option<LogIdOf<C>>| {
-            let last = last.map_or(0, |it| it.index());
-            last + MAX_SUCCESSOR_LAG_ENTRIES >= metrics.last_log_index.unwrap_or(0)
-        };
+        // A voter that is behind would delay all writes until it has caught up. At least one other voter has all committed entries.
+        let committed = metrics.local_committed.as_ref().map(|it| it.index());
+        let matched =
+            |id: &MemberId| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index());
+        others.retain(|id| matched(id) >= committed);
+        let ask = |id| async move { (id, self.inquire(id).await) };
+        let mut answers: FuturesUnordered<_> = others.into_iter().map(ask).collect();
         while let Some((id, answer)) = answers.next().await {
-            if answer.is_ok_and(|it| is_close(it.message.last_log_id)) {
+            if answer.is_ok() {
                 return self.transfer(id).await.map(|()| Some(id));
             }
         }
         Err(Status::unavailable(
-            "no other voter answers and has nearly the whole log",
+            "no other voter answers and has all committed entries",
         ))
     }
 
@@ -659,8 +659,6 @@ const FORM_PATIENCE: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(100);
 /// Maximum number of entries that a new voter may lack. They are sent within milliseconds.
 const LAG: u64 = 1000;
-/// Number of log entries that a voter may lack and still follow a leader that steps down.
-const MAX_SUCCESSOR_LAG_ENTRIES: u64 = 1000;
 
 #[cfg(test)]
 mod tests;

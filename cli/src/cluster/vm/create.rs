@@ -99,9 +99,12 @@ impl Create {
         let created = VmsClient::new(nodes.channel(node))
             .create(self.name.name, spec, Change::default())
             .await;
-        let mut machine = Machine::new(nodes, node, created.map_err(|it| of_node(node, it))?.vm);
+        let created = created.map_err(|it| of_node(node, it))?;
+        let mut machine = Machine::new(nodes, node, created.vm);
         // A new machine is isolated. If the command is interrupted here, repeating it completes the change.
-        if let Some(network @ NetworkKind::Nat) = self.network {
+        if let Some(network) = self.network
+            && (matches!(network, NetworkKind::Nat) || !created.changed)
+        {
             let hardware = Hardware::default().with_network(network.into());
             let spec = machine.vm.spec.clone();
             machine.vm = machine.edit(spec, hardware).await?;

@@ -1,10 +1,17 @@
 //! The log at the default level.
 
+use blixard_harness::{net::endpoint, tools::installed};
 use blixard_node::status;
+use blixard_raft_cluster::layout::Layout;
+use blixard_rpc::transport::iroh::IrohConnector;
+use blixard_services::{
+    image::{Images as _, ImagesClient},
+    vm::{Change, RecoveryPolicy, Vms as _},
+};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{Process, cluster, leader};
+use crate::{Process, QEMU, cluster, leader, start_broken_machine};
 
 #[tokio::test]
 async fn leaders_and_lost_members_are_logged() {
@@ -34,6 +41,34 @@ async fn leaders_and_lost_members_are_logged() {
     let _restarted = Process::start(nodes[0].file.clone()).await;
     leader.logs("is reachable again").await;
     assert!(leader.log().lines().count() < 40, "{}", leader.log());
+}
+
+#[tokio::test]
+async fn failures_recoveries_and_rejected_peers_are_logged() {
+    if !installed(QEMU) {
+        return;
+    }
+    let (folder, nodes) = cluster("log-machine", 1, |text| text).await;
+    let vms = start_broken_machine(&folder).await;
+    nodes[0].logs("machine web: failed: ").await;
+    let policy = RecoveryPolicy {
+        attempts: 1,
+        ..RecoveryPolicy::default()
+    };
+    let set = vms.set_recovery("web".into(), Some(policy), Change::default());
+    set.await.unwrap();
+    vms.start("web".into(), Change::default()).await.unwrap();
+    nodes[0]
+        .logs("machine web is restarted automatically")
+        .await;
+
+    let member = Layout::open(folder.path()).unwrap().members.remove(0);
+    let connector = IrohConnector::new(endpoint().await);
+    let stranger = ImagesClient::new(connector.dial(member.peer()).await.unwrap());
+    stranger.list(String::new()).await.unwrap_err();
+    nodes[0]
+        .logs("a call from an unknown peer was denied")
+        .await;
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ fn edit(file: &Path, change: impl Fn(String) -> String) {
 }
 
 /// Starts the machine `web`, whose kernel is truncated, on the first node.
-async fn start_broken_machine(folder: &Folder) {
+async fn start_broken_machine(folder: &Folder) -> VmsClient {
     let guest = fs::read(root().join("services/guest/nano.elf")).unwrap();
     fs::write(folder.path().join("images/broken.elf"), &guest[..100]).unwrap();
     let kernel = Some(KernelBoot {
@@ -67,7 +67,7 @@ async fn start_broken_machine(folder: &Folder) {
         kernel,
         ..VmSpec::default()
     };
-    start_machine(folder, spec).await;
+    start_machine(folder, spec).await
 }
 
 /// Starts the machine `web` on the first node.
