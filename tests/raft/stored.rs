@@ -2,13 +2,24 @@
 
 use std::{fs, path::Path, sync::Arc};
 
+use blixard_node::{
+    init::init,
+    kv::{Kv as _, KvClient},
+    node::Node,
+    restore,
+    status::Admin,
+};
 use blixard_raft_cluster::kv::{Command, Kv};
 use blixard_raft_transport::{
     Network, Transport, TransportConfig,
     openraft::{Clients, MemberInfo, StateStore, StoreOptions, Types, open, recover},
 };
-use blixard_rpc::transport::iroh::IrohConnector;
-use blixard_tests::net::endpoint;
+use blixard_rpc::{Context, transport::iroh::IrohConnector};
+use blixard_services::{
+    data_folder::DataFolder,
+    vm::{self, Vms as _, VmsClient},
+};
+use blixard_tests::{folder::Folder, net::endpoint};
 use openraft::{
     Config, EntryPayload, Raft,
     storage::{RaftLogReader, RaftLogStorage, RaftStateMachine},
@@ -119,4 +130,39 @@ async fn a_member_continues_alone_after_a_majority_was_lost() {
     raft.shutdown().await.unwrap();
     drop((raft, reader, view));
     fs::remove_dir_all(folder).unwrap();
+}
+
+/// Formats that were introduced after 0.1.0: an identity, and a backup with one key and one machine that has NAT.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_identity_and_the_backup_of_format_1_open_completely() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/format-1/node");
+    let folder = Folder::new("stored-node");
+    let (old, new) = (folder.path().join("old"), folder.path().join("new"));
+    unpack(&stored, &old);
+    let data = DataFolder::open(&old, "demo", 1).unwrap();
+    assert_eq!(data.id(), "40d8a6020d795f46d134da5ff39deccb");
+
+    init(&new, 1).unwrap();
+    let file = new.join("node-1.toml");
+    restore::run(&old.join("backup.tar"), &file, false)
+        .await
+        .unwrap();
+    let node = Node::start(&file).await.unwrap();
+    let admin = Admin::of(&new).await.unwrap();
+    let (kv, cx) = (
+        KvClient::new(admin.channels[&1].clone()),
+        Context::background(),
+    );
+    assert_eq!(kv.get(&cx, "colour".into()).await.unwrap().unwrap(), "blue");
+    let vms = VmsClient::new(admin.channels[&1].clone());
+    let hardware = vms.get_hardware("web".into()).await.unwrap().hardware;
+    assert_eq!(
+        (
+            &*hardware.machine_type,
+            &*hardware.cpu_model,
+            hardware.network
+        ),
+        ("pc-q35-7.2", "x86-64-v3", vm::Network::Nat)
+    );
+    node.shut_down().await;
 }
