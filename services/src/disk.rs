@@ -36,7 +36,7 @@ pub(crate) fn find(images: &Path, name: &str) -> Result<PathBuf> {
     check_name(name)?;
     let path = images.join(name).canonicalize().map_err(|error| {
         Status::not_found(format!(
-            "there is no image {name:?} below {}: {error}; copy the file there, or correct the name",
+            "there is no image {name:?} below {}: {error}; copy the file there, and name it relative to that folder",
             images.display()
         ))
     })?;

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use blixard_rpc::transport::grpc::ServerTls;
+use blixard_rpc::transport::{grpc::ServerTls, iroh::SecretKey};
 
 use crate::{Failure, config::NodeConfig, gate::Gate};
 
@@ -42,7 +42,16 @@ fn check(config: &NodeConfig) -> Result<(), String> {
         && config.needs_iroh()
     {
         // Read first, because the builder would create a missing key.
-        read("iroh.secret_key_file", path)?;
+        let secret = read("iroh.secret_key_file", path)?;
+        let key = String::from_utf8_lossy(&secret).trim().parse::<SecretKey>();
+        let me = config.members.iter().find(|it| it.id == config.node.id);
+        if key.is_ok_and(|key| me.is_some_and(|me| me.key != key.public())) {
+            return Err(format!(
+                "node.id = {}: this member has another key than {}; correct the id or the path",
+                config.node.id,
+                path.display()
+            ));
+        }
         config
             .runner
             .iroh

@@ -86,6 +86,8 @@ impl KvHost {
         let begun = Instant::now();
         let is_read = matches!(operation, Operation::Get { .. } | Operation::List { .. });
         loop {
+            // Read first: an attempt during the transfer of the leadership may find no leader, although the next attempt will.
+            let was_retired = self.replica.is_retired();
             let result = match self.forward(operation.clone()).await {
                 Err(KvError::NotLeader { leader: Some(id) }) => {
                     KvClient::new(self.directory.channel(id)?)
@@ -97,7 +99,7 @@ impl KvHost {
             };
             // A change is repeated only if it was certainly not applied.
             let reason = match result {
-                Err(KvError::NotLeader { leader: None }) if self.replica.is_retired() => {
+                Err(KvError::NotLeader { leader: None }) if was_retired => {
                     return Err(Status::unavailable("this node stops: call another member"));
                 }
                 Err(KvError::NotLeader { .. }) => {

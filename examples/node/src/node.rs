@@ -32,6 +32,7 @@ use iroh_metrics::Registry;
 use tokio::{
     signal::unix::{SignalKind, signal},
     task::JoinSet,
+    time::Instant,
 };
 
 use crate::{
@@ -92,6 +93,7 @@ pub struct Node {
     running: Running,
     endpoint: Option<Endpoint>,
     grace: Duration,
+    calls: Metrics,
     transport: Transport,
     gate: Gate,
     components: Components,
@@ -306,6 +308,7 @@ impl Node {
             running,
             endpoint,
             grace: config.runner.shutdown_grace,
+            calls,
             transport,
             gate,
             components,
@@ -341,7 +344,11 @@ impl Node {
         if let Err(error) = &done {
             // The mistakes may quote the file, so they are not on the status page.
             for mistake in error.to_string().lines() {
-                tracing::error!(mistake, "the configuration file was not reloaded");
+                tracing::error!(
+                    kind = "reload",
+                    mistake,
+                    "the configuration file was not reloaded"
+                );
             }
         }
         self.reloads.note(done.is_ok());
@@ -397,6 +404,7 @@ impl Node {
 
     /// Stops the node: transfers the leadership, refuses new calls, waits for calls in flight, and releases the machines, which keep running.
     pub async fn shut_down(mut self) {
+        let began = Instant::now();
         self.tasks.abort_all();
         self.events
             .record("stop", false, "the node stops; its machines keep running");
@@ -404,7 +412,10 @@ impl Node {
         self.replica.retire().await;
         // Stop the engine first. This ends the streams of other members, which would otherwise delay the shutdown.
         self.raft.shut_down().await;
-        self.running.shutdown(self.grace).await;
+        tokio::select! {
+            () = self.running.shutdown(self.grace) => {}
+            () = without_calls(&self.calls, began + PEER_PATIENCE) => {}
+        }
         if let Some(machines) = self.machines {
             machines.close().await;
         }
@@ -414,6 +425,21 @@ impl Node {
         if let Some(endpoint) = self.endpoint {
             let _ = tokio::time::timeout(CLOSE_PATIENCE, endpoint.close()).await;
         }
+    }
+}
+
+/// Returns when no call has been in flight for a moment, but not before `earliest`. The servers would wait for seconds until peers that
+/// are frozen or gone have confirmed the shutdown.
+async fn without_calls(calls: &Metrics, earliest: Instant) {
+    let mut until = earliest;
+    loop {
+        if calls.calls_in_flight() > 0 {
+            until = until.max(Instant::now() + LAST_RESPONSE_TIME);
+        }
+        if Instant::now() >= until {
+            return;
+        }
+        tokio::time::sleep(LAST_RESPONSE_TIME / 50).await;
     }
 }
 
@@ -494,7 +520,7 @@ impl Nodes {
         let Some(node) = others.iter().find(|it| it.id.to_string() == name) else {
             let known: Vec<String> = others.iter().map(|it| it.id.to_string()).collect();
             return Err(Status::not_found(format!(
-                "no node {name:?}: this one knows {known:?}"
+                "no node {name:?}: the other nodes are {known:?}"
             )));
         };
         let key = Peer::Key(*node.key.as_bytes());
@@ -578,6 +604,10 @@ const IMAGES: &str = "blixard.image.v1.ImageService";
 const MACHINES: &str = "blixard.vm.v1.VmService";
 /// Method that a node calls to send a machine. The receiving node needs the role that the method requires as well.
 const RECEIVE: &str = "/blixard.vm.v1.VmService/Receive";
+/// Time from the beginning of a shutdown in which peers without calls can move to other nodes.
+const PEER_PATIENCE: Duration = Duration::from_millis(1400);
+/// Time in which the response of the last call reaches its client.
+const LAST_RESPONSE_TIME: Duration = Duration::from_millis(500);
 /// Time for peers to confirm that their connections over iroh are closed. iroh would wait for seconds if a peer is down.
 const CLOSE_PATIENCE: Duration = Duration::from_millis(200);
 /// Interval between checks for a leader.

@@ -86,6 +86,16 @@ impl Metrics {
         write_all(&mut out, &all);
         out
     }
+
+    /// Returns the number of calls that have not ended, over all methods.
+    #[must_use]
+    pub fn calls_in_flight(&self) -> u64 {
+        let methods = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let counts = methods
+            .values()
+            .map(|it| it.in_flight.load(Ordering::Relaxed));
+        u64::try_from(counts.sum::<i64>()).unwrap_or(0)
+    }
 }
 
 impl fmt::Debug for Metrics {

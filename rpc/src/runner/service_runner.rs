@@ -207,7 +207,7 @@ impl Running {
     /// served. The current strategy remains in effect then.
     pub fn apply(&self, strategy: MigrationStrategy) -> Result<()> {
         check(&strategy, &self.router, self.mode)?;
-        tracing::info!(?strategy, "the migration strategy has changed");
+        tracing::debug!(?strategy, "a migration strategy was applied");
         self.migration.set(strategy);
         Ok(())
     }

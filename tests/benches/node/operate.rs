@@ -115,6 +115,17 @@ impl Cluster {
         }
         // The nodes need a moment to end the processes.
         sleep(Duration::from_secs(1)).await;
+
+        let leader = elected(&client, None).await.unwrap();
+        for id in (1..=3).filter(|id| *id != leader) {
+            self.processes.stop(id).await.unwrap();
+        }
+        let began = Instant::now();
+        self.processes.terminate(leader).await.unwrap();
+        println!(
+            "SIGTERM of a leader whose peers are frozen: {:.2?}",
+            began.elapsed()
+        );
     }
 }
 

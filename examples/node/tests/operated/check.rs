@@ -50,6 +50,7 @@ fn mistakes_are_reported_with_file_key_and_cause() {
             ["log.level", "did you mean `debug`?"],
         ),
         (with("id = 2", "id = 1"), ["members[1]", "same id"]),
+        (with("id = 1", "id = 2"), ["node.id = 2", "another key"]),
         (with("1/key.pem", "2/key.pem"), ["grpc.tls", "key"]),
         (
             with("1/secret", "1/missing"),

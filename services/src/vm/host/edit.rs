@@ -66,10 +66,9 @@ async fn check_on_node(
     wanted: &Hardware,
 ) -> Result<()> {
     check_state(record)?;
-    // A guest can write anything to its disks, so their content must not prevent other changes.
-    if (&spec.disks, &spec.kernel) != (&record.spec.disks, &record.spec.kernel) {
-        hypervisor.check(spec, false).await?;
-    }
+    // A guest can write anything to its disks. Like those of a machine from another node, unchanged files are therefore not inspected.
+    let has_same_files = (&spec.disks, &spec.kernel) == (&record.spec.disks, &record.spec.kernel);
+    hypervisor.check(spec, has_same_files).await?;
     let id = record.id()?;
     let supported = hypervisor.hardware(&id, spec, wanted).await;
     check_supported(wanted, &supported)?;
@@ -131,7 +130,7 @@ fn check_state(record: &Record) -> Result<()> {
     } else if life.state == VmState::Migrating {
         "is being migrated: wait until the migration is complete"
     } else if life.is_active() {
-        "has a process: stop it first"
+        "is not stopped: stop it first"
     } else if life.recover_at.is_some() {
         "has failed, and is to be started again: stop it first"
     } else {

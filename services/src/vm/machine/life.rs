@@ -208,7 +208,7 @@ impl Life {
             }
             Migrating => return self.refuse_otherwise(),
             _ if !force => {
-                return refuse("has a process: stop it first, or delete it with force");
+                return refuse("is not stopped: stop it first, or delete it with force");
             }
             state => {
                 self.desired = Deleted;
