@@ -66,9 +66,7 @@ async fn check_on_node(
     wanted: &Hardware,
 ) -> Result<()> {
     check_state(record)?;
-    // A guest can write anything to its disks. Like those of a machine from another node, unchanged files are therefore not inspected.
-    let has_same_files = (&spec.disks, &spec.kernel) == (&record.spec.disks, &record.spec.kernel);
-    hypervisor.check(spec, has_same_files).await?;
+    hypervisor.check(spec, false).await?;
     let id = record.id()?;
     let supported = hypervisor.hardware(&id, spec, wanted).await;
     check_supported(wanted, &supported)?;
