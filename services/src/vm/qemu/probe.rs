@@ -47,6 +47,7 @@ pub(crate) async fn accelerator(
     let note = config.run.join(NOTE);
     let key = format!("{} {}", boot_id(), device.0.as_deref().unwrap_or("none"));
     let known = fs::read_to_string(&note).unwrap_or_default();
+    let known = known.strip_prefix(FORMAT).unwrap_or_default();
     match known.strip_prefix(key.as_str()).map(str::trim) {
         Some("kvm") => return Ok(Accelerator::Kvm),
         Some("tcg") => return Ok(Accelerator::Tcg),
@@ -70,7 +71,7 @@ pub(crate) async fn accelerator(
     }
     let (accelerator, name) = found.unwrap_or((Accelerator::Tcg, "tcg"));
     // If the result cannot be stored, it is detected again next time.
-    let _ = write_file(&note, format!("{key} {name}\n").as_bytes());
+    let _ = write_file(&note, format!("{FORMAT}{key} {name}\n").as_bytes());
     match (accelerator, kvm) {
         (Accelerator::Kvm, _) => tracing::info!("machines are started with KVM"),
         (_, true) => tracing::warn!(
@@ -186,6 +187,8 @@ async fn runs(
 }
 
 const NOTE: &str = "accelerator";
+/// First line of the note. With a note in another format, the accelerator is detected again.
+const FORMAT: &str = "blixard accelerator note, format 1\n";
 const KERNEL: &str = "probe.elf";
 /// The result is usually kept until the node is rebooted. The time must be long enough that a busy node is not taken for a node without KVM.
 const KVM_PATIENCE: Duration = Duration::from_secs(15);

@@ -377,7 +377,7 @@ impl<'a> Disks<'a> {
         }
         let noted = (|| {
             let mut note = create_file(&self.folder.join(RESTORING))?;
-            note.write_all(name.as_bytes())?;
+            write!(note, "{name}\nblixard restore note, format 1\n")?;
             note.sync_all()?;
             File::open(self.folder)?.sync_all()
         })();
@@ -490,7 +490,7 @@ pub(crate) fn check_whole(folder: &Path) -> Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         name => Err(Status::failed_precondition(format!(
             "its disks are inconsistent, because restoring the snapshot {} was interrupted: restore it again",
-            name.unwrap_or_default()
+            name.unwrap_or_default().lines().next().unwrap_or_default()
         ))),
     }
 }
@@ -501,7 +501,8 @@ fn not_noted(folder: &Path, error: &io::Error) -> Status {
     disk_space::failed(what, error)
 }
 
-/// Name of a file that exists while disks are being restored. It contains the name of the snapshot.
+/// Name of a file that exists while disks are being restored. Its first line is the name of the snapshot, and its second line
+/// states the format. 0.1.0 writes only the name.
 pub(crate) const RESTORING: &str = "restoring";
 
 /// Name of the snapshot with the state before a restore, and of an empty file that exists as long as the snapshot may exist. Callers cannot
