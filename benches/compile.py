@@ -23,6 +23,7 @@ CASES = {
     "fields_400": (1, 400, 1, 1),
     "methods_250": (2, 10, 1, 250),
     "methods_500": (2, 10, 1, 500),
+    "methods_1000": (2, 10, 1, 1000),
 }
 TYPES = [("String", "string"), ("u64", "uint64"), ("bool", "bool"), ("Vec<String>", "repeated string"), ("Option<u32>", "optional uint32")]
 

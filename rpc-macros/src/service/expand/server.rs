@@ -1,7 +1,9 @@
 //! Generates the server, with one match arm for each method. The arm calls a runtime function that decodes the request, calls the
 //! implementation and encodes the response.
 
-use proc_macro2::{Span, TokenStream};
+use std::ops::Range;
+
+use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 
 use super::common;
@@ -16,16 +18,10 @@ pub(super) fn server(service: &Service) -> TokenStream {
     // With the span of the user, the compiler would suggest a further type parameter for an unknown type, and report the type twice.
     let mut ident = ident.clone();
     ident.set_span(Span::call_site());
-    let arms = service
-        .methods
-        .iter()
-        .enumerate()
-        .map(|(position, method)| arm(service, method, position));
-    let with_context = service
-        .methods
-        .iter()
-        .any(|method| method.context.is_some());
-    let mutable = with_context.then(|| quote!(mut));
+    let (mutable, body) = match service.methods.len() {
+        count @ ..=MAX_ARMS => dispatch(service, 0..count),
+        _ => (None, dispatch_in_parts(service, &ident)),
+    };
     let methods = service.methods.iter().enumerate();
     let without_context = methods.filter(|(_, it)| it.context.is_none());
     let without_context = without_context.map(|(position, method)| {
@@ -54,11 +50,48 @@ pub(super) fn server(service: &Service) -> TokenStream {
                 #mutable call: __rpc::Call,
             ) -> __rpc::Answer {
                 #target
-                match call.index() {
-                    #(#arms)*
-                    _ => call.unimplemented(),
-                }
+                #body
             }
+        }
+    }
+}
+
+/// Returns the `mut` that `call` needs, and the `match` for the methods at these positions.
+fn dispatch(service: &Service, positions: Range<usize>) -> (Option<TokenStream>, TokenStream) {
+    let methods = &service.methods[positions.clone()];
+    let with_context = methods.iter().any(|method| method.context.is_some());
+    let arms =
+        (methods.iter().zip(positions)).map(|(method, position)| arm(service, method, position));
+    let body = quote! {
+        match call.index() {
+            #(#arms)*
+            _ => call.unimplemented(),
+        }
+    };
+    (with_context.then(|| quote!(mut)), body)
+}
+
+/// Distributes the methods over several functions.
+fn dispatch_in_parts(service: &Service, ident: &Ident) -> TokenStream {
+    let count = service.methods.len();
+    let parts = (0..count).step_by(MAX_ARMS).map(|start| {
+        let end = count.min(start + MAX_ARMS);
+        let ((mutable, body), end) = (dispatch(service, start..end), common::index(service, end));
+        quote! {
+            index if index < { #end } => {
+                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Answer {
+                    // `cfg` may remove all methods of a part.
+                    let _ = target;
+                    #body
+                }
+                __part(target, call).await
+            }
+        }
+    });
+    quote! {
+        match call.index() {
+            #(#parts)*
+            _ => call.unimplemented(),
         }
     }
 }
@@ -112,3 +145,6 @@ fn arm(service: &Service, method: &Method, position: usize) -> TokenStream {
         None => quote!(#(#cfgs)* #pattern => #call,),
     }
 }
+
+/// Maximum number of methods that one function dispatches. The time to check a function grows with the square of its `await`s.
+const MAX_ARMS: usize = 32;
