@@ -2,8 +2,8 @@
 //!
 //! `path lane 64 20000` makes 20000 calls over a lane with 64 calls in flight. Both ends run on one thread and communicate over pipes in
 //! memory. The count is the same in every run with the same binary and arguments, so the difference between two runs of different length
-//! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `grpc` uses a Unix socket,
-//! whose work in the kernel is not counted. `.ci/instructions` compares all results with `counts.txt`.
+//! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `grpc` makes
+//! calls over HTTP/2. `.ci/instructions` compares all results with `counts.txt`.
 
 mod frames;
 mod pipe;
@@ -99,22 +99,35 @@ fn layered(router: Router, name: &str) -> Outcome<Router> {
     })
 }
 
-#[cfg(all(unix, feature = "grpc"))]
+#[cfg(feature = "grpc")]
 async fn over_grpc(router: Router) -> Outcome<Channel> {
-    use blixard_rpc::transport::grpc::{GrpcConnector, GrpcServer};
+    use blixard_rpc::{
+        Peer,
+        transport::grpc::{GrpcConnector, GrpcServer, Listener},
+    };
+    use tokio::io::{DuplexStream, duplex};
 
-    let path = std::env::temp_dir().join(format!("blixard-path-{}", std::process::id()));
-    let _server = GrpcServer::new(router).spawn(tokio::net::UnixListener::bind(&path)?);
-    let connection = GrpcConnector::new()
-        .dial(&format!("unix:{}", path.display()).parse()?)
-        .await;
-    std::fs::remove_file(path)?;
-    Ok(Channel::new(connection?))
+    struct OneClient(Option<DuplexStream>);
+
+    impl Listener for OneClient {
+        type Io = DuplexStream;
+
+        async fn accept(&mut self) -> std::io::Result<(DuplexStream, Peer)> {
+            match self.0.take() {
+                Some(io) => Ok((io, Peer::Unknown)),
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    let (here, there) = duplex(1 << 20);
+    let _server = GrpcServer::new(router).spawn(OneClient(Some(there)));
+    Ok(Channel::new(GrpcConnector::new().dial_over(here).await?))
 }
 
-#[cfg(not(all(unix, feature = "grpc")))]
+#[cfg(not(feature = "grpc"))]
 async fn over_grpc(_: Router) -> Outcome<Channel> {
-    Err("this way needs Unix and the feature `grpc`".into())
+    Err("this way needs the feature `grpc`".into())
 }
 
 /// Distributes `calls` over concurrent callers, each in its own task. Each caller waits for the response before its next call.

@@ -14,6 +14,7 @@ use http::{
 };
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpStream, lookup_host},
     time::timeout,
 };
@@ -170,6 +171,17 @@ impl GrpcConnector {
                 .with_source(because)
                 .with_not_accepted(),
         )
+    }
+
+    /// Opens a connection without TLS on a byte stream. Benchmarks use it to make calls in memory.
+    #[doc(hidden)]
+    pub async fn dial_over(
+        &self,
+        io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    ) -> Result<GrpcConnection> {
+        let settings = self.settings(&"http://localhost".parse()?, None);
+        let opened = GrpcConnection::open(io, settings, self.ping_rules.clone()).await;
+        opened.map_err(|error| Status::unavailable(error.to_string()))
     }
 
     /// Returns the reason if the last attempt to connect to `peer` reached a server, and one of the two sides refused the certificate or the
