@@ -20,17 +20,11 @@ use crate::{
     },
     quota::Charge,
     status::Status,
-    wire::{FrameType, Header, WireError, limits::HEADER_BYTES},
+    wire::{FrameType, Header, WireError, append_part, limits::HEADER_BYTES},
 };
 
 /// Maximum number of chunks, of about one packet each, that one read takes from the stream.
 const CHUNKS: usize = 64;
-
-/// Maximum number of bytes that are reserved for a payload before any of its bytes have arrived.
-const RESERVE_BYTES: usize = 64 * 1024;
-
-/// Factor by which the buffer of a payload may exceed the bytes that have arrived. It is large because each growth step copies the buffer.
-const GROWTH: usize = 16;
 
 /// Splits the data of a stream into frames.
 ///
@@ -178,10 +172,7 @@ impl<R: RecvHalf> FrameReader<R> {
                     return Ok(Some((header, payload)));
                 }
                 None if header.payload_bytes == 0 => return Ok(Some((header, Bytes::new()))),
-                _ => {
-                    let reserve = header.payload_bytes.min(RESERVE_BYTES);
-                    self.payload = Some((header, Vec::with_capacity(reserve)));
-                }
+                _ => self.payload = Some((header, Vec::new())),
             }
         }
     }
@@ -282,11 +273,7 @@ impl<R: RecvHalf> FrameReader<R> {
                 break;
             };
             let count = chunk.len().min(wanted - payload.len());
-            if payload.capacity() - payload.len() < count {
-                let grown = wanted.min(GROWTH * (payload.len() + count));
-                payload.reserve_exact(grown - payload.len());
-            }
-            payload.extend_from_slice(&chunk[..count]);
+            append_part(payload, &chunk[..count], wanted);
             if count == chunk.len() {
                 self.chunks.pop_front();
             } else {

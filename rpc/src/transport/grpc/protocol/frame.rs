@@ -10,17 +10,13 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::call::Batch;
+use crate::{call::Batch, wire::append_part};
 
 /// Length of the flag and the message length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
-/// Minimum capacity that is reserved for a partially received message. Nothing is reserved before the first byte of the message has
-/// arrived.
-const RESERVE_BYTES: usize = 64 * 1024;
-
-/// Maximum ratio of reserved to received bytes. When a quarter of a message has arrived, the whole message is reserved.
-const RESERVE_TIMES: usize = 4;
+/// Unit in which the memory of a partially received message is counted.
+const HELD_STEP_BYTES: usize = 64 * 1024;
 
 /// Writes the flag and the length of a message.
 #[inline]
@@ -100,13 +96,7 @@ impl Deframer {
         }
         let missing = len_bytes - self.partial.len();
         let taken = missing.min(self.chunk.len());
-        let received = self.partial.len() + taken;
-        if self.partial.capacity() < received {
-            let wanted = received.saturating_mul(RESERVE_TIMES).max(RESERVE_BYTES);
-            let more = wanted.min(len_bytes) - self.partial.len();
-            self.partial.reserve_exact(more);
-        }
-        self.partial.extend_from_slice(&self.chunk[..taken]);
+        append_part(&mut self.partial, &self.chunk[..taken], len_bytes);
         self.chunk.advance(taken);
         if taken < missing {
             return None;
@@ -124,9 +114,10 @@ impl Deframer {
         Batch::take_prefixed(&mut self.chunk, limit_bytes)
     }
 
-    /// Returns the memory that the partially received message occupies.
+    /// Returns the memory that the partially received message occupies. Capacity that was not written yet is only address space.
     pub(crate) fn held_bytes(&self) -> usize {
-        self.partial.capacity()
+        let written_bytes = self.partial.len().next_multiple_of(HELD_STEP_BYTES);
+        written_bytes.min(self.partial.capacity())
     }
 
     /// Returns whether all received messages were extracted completely. A body may end only in this state.
@@ -196,39 +187,17 @@ mod tests {
         assert_eq!(prefix.len_bytes, u32::MAX as usize);
         assert_eq!(deframer.held_bytes(), 0);
         assert_eq!(deframer.message(), None);
-        assert_eq!(deframer.held_bytes(), RESERVE_BYTES);
+        assert_eq!(deframer.held_bytes(), HELD_STEP_BYTES);
     }
 
     #[test]
-    fn a_large_message_is_moved_seldom_and_takes_no_more_than_it_has() {
-        const CHUNK_BYTES: usize = 16 * 1024;
-        for len_bytes in [
-            RESERVE_BYTES - 1,
-            RESERVE_BYTES + 1,
-            300_000,
-            1 << 20,
-            10 << 20,
-        ] {
-            let mut rest = framed(&[&vec![7; len_bytes]]);
-            let mut deframer = Deframer::default();
-            let (mut received, mut reserved) = (0, Vec::new());
-            let message = loop {
-                let chunk = rest.split_to(CHUNK_BYTES.min(rest.len()));
-                received += chunk.len();
-                deframer.push(chunk);
-                deframer.prefix().unwrap();
-                if let Some(message) = deframer.message() {
-                    break message;
-                }
-                let held = deframer.held_bytes();
-                assert!(held <= (RESERVE_TIMES * received).max(RESERVE_BYTES).min(len_bytes));
-                if reserved.last() != Some(&held) {
-                    reserved.push(held);
-                }
-            };
-            assert_eq!(message, vec![7; len_bytes]);
-            assert!(reserved.len() <= 5, "{reserved:?}");
-        }
+    fn a_partial_message_counts_with_its_received_bytes() {
+        let (message, mut deframer) = (vec![7; 1 << 20], Deframer::default());
+        let mut rest = framed(&[&message]);
+        assert!(read_all(&mut deframer, rest.split_to(100_000)).is_empty());
+        assert_eq!(deframer.held_bytes(), 2 * HELD_STEP_BYTES);
+        assert_eq!(read_all(&mut deframer, rest).len(), 1);
+        assert_eq!(deframer.held_bytes(), 0);
     }
 
     #[test]
