@@ -7,7 +7,7 @@ use crate::{
     all::{self, Plan},
     growth, link,
     one::{Entry, STACKS, one},
-    plot, relay,
+    pipe, plot, relay,
     report::Report,
     table,
     work::{WORKS, Work},
@@ -45,6 +45,8 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
         "serve" => find(STACKS, args.next().ok_or(USAGE)?, |it| it.name)?
             .serve
             .ok_or(USAGE)?(),
+        // Internal command, which `relay` runs.
+        "pipe" => pipe::run(&args.collect::<Vec<_>>()),
         "growth" => growth::run(),
         "relay" => relay::run(&plan(args)?),
         "table" => {

@@ -12,6 +12,7 @@ mod growth;
 mod link;
 mod net;
 mod one;
+mod pipe;
 mod plot;
 mod raw;
 mod relay;

@@ -3,7 +3,8 @@
 //! ```text
 //! tonic client --TCP--> blixard proxy --iroh--> blixard expose --TCP--> tonic server
 //! ```
-//! The two programs are processes of their own. All other ends, and the stacks for comparison, run in this process.
+//! The two programs are processes of their own, and so are the two ends of a plain `pipe`, which takes their place for comparison. All other
+//! ends run in this process.
 
 use std::{env, process::Stdio, time::Instant};
 
@@ -14,6 +15,7 @@ use tokio::{
     process::{Child, Command},
     runtime::Builder,
 };
+use tonic::transport::Endpoint;
 
 use crate::{
     Outcome,
@@ -35,17 +37,12 @@ pub(crate) fn run(plan: &Plan) -> Outcome<()> {
     let plan = plan.clone();
     runtime.block_on(runtime.spawn(async move {
         let server = Tonic::<false>::start(Net::LOOPBACK).await?;
-        let (expose, ticket) = start(&[
-            "expose",
-            &server.0.uri().to_string(),
-            "--bind",
-            "127.0.0.1:0",
-        ])
-        .await?;
-        let (proxy, url) = start(&["proxy", &ticket, "--listen", "0"]).await?;
-        unary(Tonic(url.parse()?), &plan).await?;
-        stream(Tonic(url.parse()?), &plan).await?;
-        for (name, program) in [("proxy", proxy), ("expose", expose)] {
+        let server = server.0.uri().to_string();
+        let (programs, relayed) = relay(blixard, &server).await?;
+        let (_pipes, piped) = relay(pipe, &server).await?;
+        unary([&relayed, &piped], &plan).await?;
+        stream([&relayed, &piped], &plan).await?;
+        for (name, program) in ["proxy", "expose"].into_iter().zip(programs) {
             let peak_bytes = status_bytes(
                 &program.id().ok_or("a program has ended")?.to_string(),
                 "VmHWM:",
@@ -59,27 +56,29 @@ pub(crate) fn run(plan: &Plan) -> Outcome<()> {
     }))?
 }
 
-async fn unary(relayed: Tonic<false>, plan: &Plan) -> Outcome<()> {
+async fn unary([relayed, piped]: [&Endpoint; 2], plan: &Plan) -> Outcome<()> {
     let kind = Kind::Echo {
         bytes: SMALL_BYTES,
         connections: 1,
         callers: 64,
     };
-    let relayed = work::prepare(relayed, kind).await?;
+    let relayed = work::prepare(Tonic::<false>(relayed.clone()), kind).await?;
+    let piped = work::prepare(Tonic::<false>(piped.clone()), kind).await?;
     let direct = work::prepare(Tonic::<true>::start(Net::LOOPBACK).await?, kind).await?;
     let mut rounds = Vec::new();
     for _ in 0..=plan.rounds {
-        rounds.push((
+        rounds.push([
             relayed(plan.time).await?.rate(),
+            piped(plan.time).await?.rate(),
             direct(plan.time).await?.rate(),
-        ));
+        ]);
     }
     // The first round is the warm-up.
     compare("64 in flight, calls/s", "tonic over TLS", &rounds[1..]);
     Ok(())
 }
 
-async fn stream(relayed: Tonic<false>, plan: &Plan) -> Outcome<()> {
+async fn stream([relayed, piped]: [&Endpoint; 2], plan: &Plan) -> Outcome<()> {
     let send = |connection: Connection| async move {
         let mut stream = connection.open_uni().await?;
         for _ in 0..CHUNKS {
@@ -89,10 +88,9 @@ async fn stream(relayed: Tonic<false>, plan: &Plan) -> Outcome<()> {
         connection.closed().await;
         Ok(())
     };
-    let (raw, relayed) = (
-        Quic::serve(Net::LOOPBACK, b"raw/stream", send).await?,
-        relayed.connect().await?,
-    );
+    let raw = Quic::serve(Net::LOOPBACK, b"raw/stream", send).await?;
+    let relayed = Tonic::<false>(relayed.clone()).connect().await?;
+    let piped = Tonic::<false>(piped.clone()).connect().await?;
     let mut rounds = Vec::new();
     for _ in 0..plan.rounds {
         let mut chunks = vec![bytes::Bytes::new(); 64];
@@ -103,10 +101,11 @@ async fn stream(relayed: Tonic<false>, plan: &Plan) -> Outcome<()> {
             }
             Ok(bytes)
         };
-        rounds.push((
+        rounds.push([
             mib_per_second(relayed.chunks(CHUNKS)).await?,
+            mib_per_second(piped.chunks(CHUNKS)).await?,
             mib_per_second(receive).await?,
-        ));
+        ]);
     }
     compare("stream of 1 GiB, MiB/s", "a raw iroh stream", &rounds);
     Ok(())
@@ -145,7 +144,8 @@ async fn commands() -> Outcome<()> {
         let mut times = Vec::new();
         for _ in 0..21 {
             let begin = Instant::now();
-            if !command(&arguments)?
+            if !blixard()?
+                .args(&arguments)
                 .stdout(Stdio::null())
                 .status()
                 .await?
@@ -160,9 +160,18 @@ async fn commands() -> Outcome<()> {
     Ok(())
 }
 
+/// Starts `proxy` and `expose` of a program in front of a server. Returns both processes, and the address of the proxy.
+async fn relay(program: fn() -> Outcome<Command>, server: &str) -> Outcome<([Child; 2], Endpoint)> {
+    let (expose, ticket) =
+        start(program()?.args(["expose", server, "--bind", "127.0.0.1:0"])).await?;
+    let (proxy, url) = start(program()?.args(["proxy", &ticket, "--listen", "0"])).await?;
+    Ok(([proxy, expose], url.parse()?))
+}
+
 /// Starts a server, and returns the address that it prints.
-async fn start(arguments: &[&str]) -> Outcome<(Child, String)> {
-    let mut child = command(arguments)?
+async fn start(command: &mut Command) -> Outcome<(Child, String)> {
+    let mut child = command
+        .kill_on_drop(true)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()?;
@@ -172,32 +181,37 @@ async fn start(arguments: &[&str]) -> Outcome<(Child, String)> {
         .await?;
     Ok((
         child,
-        line.ok_or_else(|| format!("blixard {arguments:?} has failed"))?,
+        line.ok_or_else(|| format!("{command:?} has failed"))?,
     ))
 }
 
-fn command(arguments: &[&str]) -> Outcome<Command> {
+fn blixard() -> Outcome<Command> {
     let program = env::current_exe()?.with_file_name("blixard");
     if !program.exists() {
         return Err("run `cargo build --release -p blixard` first".into());
     }
-    let mut command = Command::new(program);
-    command.args(arguments).kill_on_drop(true);
+    Ok(Command::new(program))
+}
+
+fn pipe() -> Outcome<Command> {
+    let mut command = Command::new(env::current_exe()?);
+    command.arg("pipe");
     Ok(command)
 }
 
-fn compare(name: &str, other: &str, rounds: &[(f64, f64)]) {
-    print_line(
-        name,
-        &rounds.iter().map(|(ours, _)| *ours).collect::<Vec<_>>(),
-    );
-    print_line(
-        &format!("  relative to {other}"),
-        &rounds
-            .iter()
-            .map(|(ours, other)| ours / other)
-            .collect::<Vec<_>>(),
-    );
+/// Prints the rates of `blixard`, the pipe and `other`, which each round contains in this order.
+fn compare(name: &str, other: &str, rounds: &[[f64; 3]]) {
+    let print = |name: &str, value: fn(&[f64; 3]) -> f64| {
+        print_line(name, &rounds.iter().map(value).collect::<Vec<_>>());
+    };
+    print(name, |[ours, ..]| *ours);
+    print(&format!("  relative to {other}"), |[ours, _, other]| {
+        ours / other
+    });
+    print("  relative to a pipe", |[ours, pipe, _]| ours / pipe);
+    print(&format!("  pipe / {other}"), |[_, pipe, other]| {
+        pipe / other
+    });
 }
 
 const GIB: usize = 1 << 30;
