@@ -114,10 +114,10 @@ pub(crate) fn all(plan: &Plan) -> Outcome<()> {
     let report = earlier.with(&report, plan.more);
     print!("{}", table::tables(&report));
     if plan.only.is_empty() {
-        growth::run()?;
         let picture = file.with_extension("svg");
         plot::plot(&report, &picture)?;
         eprintln!("the picture is {}", picture.display());
+        growth::run()?;
     }
     Ok(())
 }

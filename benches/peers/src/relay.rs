@@ -1,7 +1,7 @@
 //! `peers relay`: measures the program `blixard`.
 //!
 //! ```text
-//! tonic client --TCP--> blixard proxy --iroh--> blixard expose --TCP--> tonic server
+//! gRPC client --TCP--> blixard proxy --iroh--> blixard expose --TCP--> gRPC server
 //! ```
 //! The two programs are processes of their own, and so are the two ends of a plain `pipe`, which takes their place for comparison. All other
 //! ends run in this process.
@@ -9,13 +9,13 @@
 use std::{env, process::Stdio, time::Instant};
 
 use blixard_rpc::serve;
+use futures_util::future::BoxFuture;
 use iroh::endpoint::Connection;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     process::{Child, Command},
     runtime::Builder,
 };
-use tonic::transport::Endpoint;
 
 use crate::{
     Outcome,
@@ -23,8 +23,8 @@ use crate::{
     data::{self, CHUNK_BYTES, SMALL_BYTES},
     net::{Net, Quic},
     sample::status_bytes,
-    stack::Stack as _,
-    stacks::{Tonic, router},
+    stack::{Client as _, Stack},
+    stacks::{OursGrpc, Tonic, router},
     table::print_line,
     work::{self, Kind},
 };
@@ -36,49 +36,65 @@ pub(crate) fn run(plan: &Plan) -> Outcome<()> {
         .build()?;
     let plan = plan.clone();
     runtime.block_on(runtime.spawn(async move {
-        let server = Tonic::<false>::start(Net::LOOPBACK).await?;
-        let server = server.0.uri().to_string();
-        let (programs, relayed) = relay(blixard, &server).await?;
-        let (_pipes, piped) = relay(pipe, &server).await?;
-        unary([&relayed, &piped], &plan).await?;
-        stream([&relayed, &piped], &plan).await?;
-        for (name, program) in ["proxy", "expose"].into_iter().zip(programs) {
-            let peak_bytes = status_bytes(
-                &program.id().ok_or("a program has ended")?.to_string(),
-                "VmHWM:",
-            )?;
-            print_line(
-                &format!("peak memory of {name}, MiB"),
-                &[peak_bytes / f64::from(1 << 20)],
-            );
-        }
+        println!("Between a client and a server of tonic:");
+        between::<Tonic<false>>(&plan).await?;
+        println!("\nBetween a client and a server of blixard-rpc:");
+        between::<OursGrpc<false>>(&plan).await?;
+        println!();
         commands().await
     }))?
 }
 
-async fn unary([relayed, piped]: [&Endpoint; 2], plan: &Plan) -> Outcome<()> {
+/// Measures both programs between a client and a server of the stack `S`.
+async fn between<S: Stack>(plan: &Plan) -> Outcome<()> {
+    let server = S::start(Net::LOOPBACK).await?;
+    let (programs, relayed) = relay(blixard, &server.address()?).await?;
+    let (_pipes, piped) = relay(pipe, &server.address()?).await?;
+    unary::<S>([&relayed, &piped], plan).await?;
+    stream::<S>([&relayed, &piped], plan).await?;
+    for (name, program) in ["proxy", "expose"].into_iter().zip(programs) {
+        let id = program.id().ok_or("a program has ended")?;
+        let peak_bytes = status_bytes(&id.to_string(), "VmHWM:")?;
+        print_line(
+            &format!("peak memory of {name}, MiB"),
+            &[peak_bytes / f64::from(1 << 20)],
+        );
+    }
+    Ok(())
+}
+
+/// Returns a stack whose clients connect to `url`.
+async fn clients_of<S: Stack>(url: &str) -> Outcome<S> {
+    let mut stack = S::start(Net::LOOPBACK).await?;
+    stack.redirect(url)?;
+    Ok(stack)
+}
+
+async fn unary<S: Stack>([relayed, piped]: [&str; 2], plan: &Plan) -> Outcome<()> {
     let kind = Kind::Echo {
         bytes: SMALL_BYTES,
         connections: 1,
         callers: 64,
     };
-    let relayed = work::prepare(Tonic::<false>(relayed.clone()), kind).await?;
-    let piped = work::prepare(Tonic::<false>(piped.clone()), kind).await?;
-    let direct = work::prepare(Tonic::<true>::start(Net::LOOPBACK).await?, kind).await?;
-    let mut rounds = Vec::new();
-    for _ in 0..=plan.rounds {
-        rounds.push([
-            relayed(plan.time).await?.rate(),
-            piped(plan.time).await?.rate(),
-            direct(plan.time).await?.rate(),
-        ]);
-    }
-    // The first round is the warm-up.
-    compare("64 in flight, calls/s", "tonic over TLS", &rounds[1..]);
-    Ok(())
+    let sides = [
+        work::prepare(clients_of::<S>(relayed).await?, kind).await?,
+        work::prepare(clients_of::<S>(piped).await?, kind).await?,
+        work::prepare(Tonic::<true>::start(Net::LOOPBACK).await?, kind).await?,
+    ];
+    // These rounds are much shorter than those of the stream.
+    compare(
+        "64 in flight, calls/s",
+        "tonic over TLS",
+        3 * plan.rounds,
+        |side| {
+            let round = sides[side](plan.time);
+            Box::pin(async { Ok(round.await?.rate()) })
+        },
+    )
+    .await
 }
 
-async fn stream([relayed, piped]: [&Endpoint; 2], plan: &Plan) -> Outcome<()> {
+async fn stream<S: Stack>([relayed, piped]: [&str; 2], plan: &Plan) -> Outcome<()> {
     let send = |connection: Connection| async move {
         let mut stream = connection.open_uni().await?;
         for _ in 0..CHUNKS {
@@ -89,26 +105,30 @@ async fn stream([relayed, piped]: [&Endpoint; 2], plan: &Plan) -> Outcome<()> {
         Ok(())
     };
     let raw = Quic::serve(Net::LOOPBACK, b"raw/stream", send).await?;
-    let relayed = Tonic::<false>(relayed.clone()).connect().await?;
-    let piped = Tonic::<false>(piped.clone()).connect().await?;
-    let mut rounds = Vec::new();
-    for _ in 0..plan.rounds {
-        let mut chunks = vec![bytes::Bytes::new(); 64];
-        let receive = async {
-            let (mut stream, mut bytes) = (raw.connect().await?.accept_uni().await?, 0);
-            while let Some(count) = stream.read_many_chunks(&mut chunks).await? {
-                bytes += chunks[..count].iter().map(bytes::Bytes::len).sum::<usize>();
-            }
-            Ok(bytes)
-        };
-        rounds.push([
-            mib_per_second(relayed.chunks(CHUNKS)).await?,
-            mib_per_second(piped.chunks(CHUNKS)).await?,
-            mib_per_second(receive).await?,
-        ]);
+    let clients = [
+        clients_of::<S>(relayed).await?.connect().await?,
+        clients_of::<S>(piped).await?.connect().await?,
+    ];
+    compare(
+        "stream of 1 GiB, MiB/s",
+        "a raw iroh stream",
+        plan.rounds,
+        |side| match clients.get(side) {
+            Some(client) => Box::pin(mib_per_second(client.chunks(CHUNKS))),
+            None => Box::pin(mib_per_second(receive(&raw))),
+        },
+    )
+    .await
+}
+
+/// Reads a raw stream, and returns the number of bytes.
+async fn receive(raw: &Quic) -> Outcome<usize> {
+    let (mut stream, mut bytes) = (raw.connect().await?.accept_uni().await?, 0);
+    let mut chunks = vec![bytes::Bytes::new(); 64];
+    while let Some(count) = stream.read_many_chunks(&mut chunks).await? {
+        bytes += chunks[..count].iter().map(bytes::Bytes::len).sum::<usize>();
     }
-    compare("stream of 1 GiB, MiB/s", "a raw iroh stream", &rounds);
-    Ok(())
+    Ok(bytes)
 }
 
 async fn mib_per_second(transfer: impl Future<Output = Outcome<usize>>) -> Outcome<f64> {
@@ -161,11 +181,11 @@ async fn commands() -> Outcome<()> {
 }
 
 /// Starts `proxy` and `expose` of a program in front of a server. Returns both processes, and the address of the proxy.
-async fn relay(program: fn() -> Outcome<Command>, server: &str) -> Outcome<([Child; 2], Endpoint)> {
+async fn relay(program: fn() -> Outcome<Command>, server: &str) -> Outcome<([Child; 2], String)> {
     let (expose, ticket) =
         start(program()?.args(["expose", server, "--bind", "127.0.0.1:0"])).await?;
     let (proxy, url) = start(program()?.args(["proxy", &ticket, "--listen", "0"])).await?;
-    Ok(([proxy, expose], url.parse()?))
+    Ok(([proxy, expose], url))
 }
 
 /// Starts a server, and returns the address that it prints.
@@ -199,8 +219,21 @@ fn pipe() -> Outcome<Command> {
     Ok(command)
 }
 
-/// Prints the rates of `blixard`, the pipe and `other`, which each round contains in this order.
-fn compare(name: &str, other: &str, rounds: &[[f64; 3]]) {
+/// Measures three sides in turn, and prints their ratios. The sides of `rate` are `blixard`, the pipe and `other`.
+async fn compare<'a>(
+    name: &str,
+    other: &str,
+    count: usize,
+    rate: impl Fn(usize) -> BoxFuture<'a, Outcome<f64>>,
+) -> Outcome<()> {
+    let mut rounds = vec![[0.0; 3]; 1 + count];
+    for (number, round) in rounds.iter_mut().enumerate() {
+        for side in (number..number + 3).map(|turn| turn % 3) {
+            round[side] = rate(side).await?;
+        }
+    }
+    // The first round is the warm-up.
+    rounds.remove(0);
     let print = |name: &str, value: fn(&[f64; 3]) -> f64| {
         print_line(name, &rounds.iter().map(value).collect::<Vec<_>>());
     };
@@ -212,6 +245,7 @@ fn compare(name: &str, other: &str, rounds: &[[f64; 3]]) {
     print(&format!("  pipe / {other}"), |[_, pipe, other]| {
         pipe / other
     });
+    Ok(())
 }
 
 const GIB: usize = 1 << 30;

@@ -49,6 +49,12 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
         async { Err(NO_STREAMS.into()) }
     }
 
+    /// Reads a stream of `count` chunks. Returns the number of bytes.
+    fn chunks(&self, count: u64) -> impl Future<Output = Outcome<usize>> + Send {
+        let _ = count;
+        async { Err(NO_STREAMS.into()) }
+    }
+
     /// Writes a stream of `count` items. Returns the number of items that the server has received.
     fn collect(&self, count: u64) -> impl Future<Output = Outcome<u64>> + Send {
         let _ = count;

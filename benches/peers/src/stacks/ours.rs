@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     Outcome,
-    data::{self, SMALL_BYTES},
+    data::{self, CHUNK_BYTES, SMALL_BYTES},
     stack::Client,
 };
 
@@ -28,6 +28,8 @@ pub(crate) trait Bench {
     async fn collect(&self, items: Streaming<Bytes>) -> Result<u64>;
     /// Returns each received item.
     async fn ping_pong(&self, items: Streaming<Bytes>) -> Result<Streaming<Bytes>>;
+    /// Returns a stream of this number of chunks.
+    async fn chunks(&self, count: u64) -> Result<Streaming<Bytes>>;
 }
 
 /// Implementation of the service.
@@ -62,6 +64,12 @@ impl Bench for Answers {
     async fn ping_pong(&self, items: Streaming<Bytes>) -> Result<Streaming<Bytes>> {
         Ok(items)
     }
+
+    async fn chunks(&self, count: u64) -> Result<Streaming<Bytes>> {
+        Ok(Streaming::from_iter(
+            (0..count).map(|_| data::payload(CHUNK_BYTES)),
+        ))
+    }
 }
 
 /// Returns a router with the service.
@@ -89,6 +97,14 @@ impl Client for BenchClient {
             count += u64::from(item.len() == SMALL_BYTES);
         }
         Ok(count)
+    }
+
+    async fn chunks(&self, count: u64) -> Outcome<usize> {
+        let (mut chunks, mut bytes) = (Bench::chunks(self, count).await?, 0);
+        while let Some(chunk) = chunks.next().await.transpose()? {
+            bytes += chunk.len();
+        }
+        Ok(bytes)
     }
 
     async fn collect(&self, count: u64) -> Outcome<u64> {

@@ -38,7 +38,7 @@ mod pb {
     tonic::include_proto!("bench.v1");
 }
 
-pub(crate) struct Tonic<const TLS: bool>(pub Endpoint);
+pub(crate) struct Tonic<const TLS: bool>(Endpoint);
 
 impl<const TLS: bool> Stack for Tonic<TLS> {
     type Client = TonicClient;
@@ -141,9 +141,8 @@ impl pb::bench_server::Bench for Answers {
 #[derive(Clone)]
 pub(crate) struct TonicClient(BenchClient<Channel>);
 
-impl TonicClient {
-    /// Reads a stream of `count` chunks. Returns the number of bytes.
-    pub(crate) async fn chunks(&self, count: u64) -> Outcome<usize> {
+impl Client for TonicClient {
+    async fn chunks(&self, count: u64) -> Outcome<usize> {
         let (mut chunks, mut bytes) = (
             self.0.clone().chunks(Count { count }).await?.into_inner(),
             0,
@@ -153,9 +152,7 @@ impl TonicClient {
         }
         Ok(bytes)
     }
-}
 
-impl Client for TonicClient {
     async fn echo(&self, data: Bytes) -> Outcome<Bytes> {
         Ok(self
             .0
