@@ -54,17 +54,22 @@ pub(super) fn index(service: &Service, position: usize) -> TokenStream {
         .filter(|method| method.cfgs.is_empty())
         .count();
     let fixed = proc_macro2::Literal::usize_unsuffixed(fixed);
-    let conditional = before
-        .iter()
-        .filter(|method| !method.cfgs.is_empty())
-        .map(|method| {
-            let conditions = method
-                .cfgs
-                .iter()
-                .filter_map(|cfg| cfg.meta.require_list().ok())
-                .map(|list| &list.tokens);
-            quote!(::core::cfg!(all(#(#conditions),*)) as usize)
-        });
+    // One term for each condition, rather than for each method, keeps the code of a large service linear.
+    let mut groups: Vec<(&[syn::Attribute], usize)> = Vec::new();
+    for method in before.iter().filter(|method| !method.cfgs.is_empty()) {
+        match groups.iter_mut().find(|(cfgs, _)| **cfgs == *method.cfgs) {
+            Some((_, count)) => *count += 1,
+            None => groups.push((&method.cfgs, 1)),
+        }
+    }
+    let conditional = groups.into_iter().map(|(cfgs, count)| {
+        let conditions = cfgs
+            .iter()
+            .filter_map(|cfg| cfg.meta.require_list().ok())
+            .map(|list| &list.tokens);
+        let times = (count > 1).then(|| quote!(#count *));
+        quote!(#times ::core::cfg!(all(#(#conditions),*)) as usize)
+    });
     quote!(#fixed #(+ #conditional)*)
 }
 

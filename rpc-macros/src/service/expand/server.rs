@@ -78,7 +78,7 @@ fn dispatch_in_parts(service: &Service, ident: &Ident) -> TokenStream {
         let end = count.min(start + MAX_ARMS);
         let ((mutable, body), end) = (dispatch(service, start..end), common::index(service, end));
         quote! {
-            index if index < { #end } => {
+            __index if __index < { #end } => {
                 async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Answer {
                     // `cfg` may remove all methods of a part.
                     let _ = target;
