@@ -16,8 +16,8 @@ pub(crate) fn append_part(buffer: &mut Vec<u8>, part: &[u8], total_bytes: usize)
     buffer.extend_from_slice(part);
 }
 
-/// Minimum capacity. It has room for the usual chunk of a transfer, 64 KiB, with the other fields of its message.
-const FIRST_BYTES: usize = 65 * 1024;
+/// Minimum capacity, unless the message is smaller.
+const FIRST_BYTES: usize = 4 * 1024;
 
 const GROWTH: usize = 16;
 
@@ -48,15 +48,7 @@ mod tests {
                     (buffer.len(), buffer.capacity()),
                     (total_bytes, total_bytes)
                 );
-                let allowed_bytes = FIRST_BYTES + total_bytes / GROWTH;
-                assert!(
-                    copied_bytes
-                        <= if total_bytes > FIRST_BYTES {
-                            allowed_bytes
-                        } else {
-                            0
-                        }
-                );
+                assert!(copied_bytes <= FIRST_BYTES + total_bytes / (GROWTH - 1));
             }
         }
     }

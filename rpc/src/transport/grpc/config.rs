@@ -20,8 +20,8 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 pub const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Default limit for the bytes of incomplete requests that a server buffers, over all its connections: one hundred requests of maximum
-/// size. Only received bytes count, not the announced length of a message. A request that consists of one message is complete when the
-/// client has ended the stream.
+/// size. The buffer of a message counts, which grows with the received bytes to at most 16 times their number, and not with the announced
+/// length. A request that consists of one message is complete when the client has ended the stream.
 pub const MAX_INBOUND_BYTES: usize = 100 * MAX_MESSAGE_BYTES;
 
 /// Default limit for the bytes of responses that their clients do not read, over all connections of a server. A response counts once its
@@ -64,8 +64,9 @@ pub(super) const MAX_RESPONSE_HEADER_BYTES: u32 = 64 * 1024;
 /// of them do not block other calls.
 const MAX_CALLS_PER_CONNECTION: u32 = 4096;
 
-/// Maximum size of a frame that is read. Large frames reduce the overhead of large messages.
-pub(super) const MAX_FRAME_BYTES: u32 = 64 * 1024;
+/// Maximum size of a frame that is read. Large frames reduce the overhead of large messages. The usual chunk of a transfer, 64 KiB with the
+/// other fields of its message, fits into one frame, and is then not copied.
+pub(super) const MAX_FRAME_BYTES: u32 = 65 * 1024;
 
 /// Limits of a gRPC server.
 ///

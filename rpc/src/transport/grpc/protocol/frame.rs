@@ -15,9 +15,6 @@ use crate::{call::Batch, wire::append_part};
 /// Length of the flag and the message length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
-/// Unit in which the memory of a partially received message is counted.
-const HELD_STEP_BYTES: usize = 64 * 1024;
-
 /// Writes the flag and the length of a message.
 #[inline]
 pub(crate) fn put_prefix(out: &mut BytesMut, compressed: bool, len_bytes: usize) {
@@ -114,10 +111,9 @@ impl Deframer {
         Batch::take_prefixed(&mut self.chunk, limit_bytes)
     }
 
-    /// Returns the memory that the partially received message occupies. Capacity that was not written yet is only address space.
+    /// Returns the memory that the partially received message occupies.
     pub(crate) fn held_bytes(&self) -> usize {
-        let written_bytes = self.partial.len().next_multiple_of(HELD_STEP_BYTES);
-        written_bytes.min(self.partial.capacity())
+        self.partial.capacity()
     }
 
     /// Returns whether all received messages were extracted completely. A body may end only in this state.
@@ -187,15 +183,15 @@ mod tests {
         assert_eq!(prefix.len_bytes, u32::MAX as usize);
         assert_eq!(deframer.held_bytes(), 0);
         assert_eq!(deframer.message(), None);
-        assert_eq!(deframer.held_bytes(), HELD_STEP_BYTES);
+        assert_eq!(deframer.held_bytes(), 4096);
     }
 
     #[test]
-    fn a_partial_message_counts_with_its_received_bytes() {
+    fn a_partial_message_counts_with_its_whole_buffer() {
         let (message, mut deframer) = (vec![7; 1 << 20], Deframer::default());
         let mut rest = framed(&[&message]);
         assert!(read_all(&mut deframer, rest.split_to(100_000)).is_empty());
-        assert_eq!(deframer.held_bytes(), 2 * HELD_STEP_BYTES);
+        assert_eq!(deframer.held_bytes(), message.len());
         assert_eq!(read_all(&mut deframer, rest).len(), 1);
         assert_eq!(deframer.held_bytes(), 0);
     }
