@@ -74,11 +74,13 @@ pub(super) enum Started {
     Waits(HandlerFuture),
 }
 
-/// The shortcut to the handler of the method that a lane has called last.
+/// Shortcuts to the handlers of the methods that a lane has called last.
 #[derive(Default)]
-pub(super) struct LastMethod(Option<(&'static MethodDescriptor, Pin<Box<dyn Direct>>)>);
+pub(super) struct Shortcuts([Option<Shortcut>; SHORTCUTS]);
 
-impl LastMethod {
+type Shortcut = (&'static MethodDescriptor, Pin<Box<dyn Direct>>);
+
+impl Shortcuts {
     /// Starts a call like [`HandlerFuture::start`], and returns it with its deadline. Returns `None` if the call needs a [`Request`].
     #[inline]
     pub(super) fn start(
@@ -87,7 +89,8 @@ impl LastMethod {
         method: &'static MethodDescriptor,
         begin: impl FnOnce(Pin<&mut dyn Direct>) -> Option<Instant>,
     ) -> Option<(Started, Option<Instant>)> {
-        let mut direct = match self.0.take_if(|(last, _)| ptr::eq(*last, method)) {
+        let slot = &mut self.0[method.index % SHORTCUTS];
+        let mut direct = match slot.take_if(|(last, _)| ptr::eq(*last, method)) {
             Some((_, direct)) => direct,
             None => dispatch.direct(method)?,
         };
@@ -101,7 +104,7 @@ impl LastMethod {
             .unwrap_or_else(|_| Poll::Ready(Err(panicked())))
         {
             Poll::Ready(Ok(response)) => {
-                self.0 = Some((method, direct));
+                *slot = Some((method, direct));
                 Started::Done(check_response(&response).map(|()| response))
             }
             Poll::Ready(Err(status)) => {
@@ -136,3 +139,6 @@ fn check_response(response: &Response) -> Result<()> {
 pub(super) fn too_many_trailers() -> Status {
     Status::internal("the handler set more trailing metadata than a response can carry")
 }
+
+/// Number of shortcuts of a lane. Methods whose indexes differ by a multiple of it replace each other.
+const SHORTCUTS: usize = 8;

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    handler::{HandlerFuture, LastMethod, Started, too_many_trailers},
+    handler::{HandlerFuture, Shortcuts, Started, too_many_trailers},
     state::{ActiveCall, State, deadline},
     stream::{sleep_past, write_response},
 };
@@ -57,7 +57,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
         responses: BytesMut::new(),
-        last: LastMethod::default(),
+        shortcuts: Shortcuts::default(),
         priority,
     };
     let mut pump = Pump::new(send, reader, outbox, requests);
@@ -132,7 +132,7 @@ struct Requests<L: Link, D> {
     outbox: Arc<Outbox>,
     /// Responses of handlers that did not wait. They are queued together.
     responses: BytesMut,
-    last: LastMethod,
+    shortcuts: Shortcuts,
     priority: Priority,
 }
 
@@ -193,9 +193,10 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let message = || Bytes::copy_from_slice(message);
         let direct = self.state.method(&head)?.descriptor().and_then(|method| {
-            self.last.start(&*self.state.dispatch, method, |direct| {
-                direct.begin(codec, message(), deadline(&head))
-            })
+            self.shortcuts
+                .start(&*self.state.dispatch, method, |direct| {
+                    direct.begin(codec, message(), deadline(&head))
+                })
         });
         let (started, deadline) = match direct {
             Some(direct) => direct,
