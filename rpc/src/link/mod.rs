@@ -41,8 +41,6 @@ mod stream;
 #[cfg(feature = "iroh")]
 pub(crate) use accounts::Accounts;
 pub use budget::Peaks;
-#[cfg(feature = "grpc")]
-pub(crate) use client::Places;
 pub use client::{Connection, LivenessConfig};
 pub use drain::Drain;
 #[cfg(feature = "grpc")]

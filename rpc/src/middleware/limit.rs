@@ -8,10 +8,7 @@ use std::{
     },
 };
 
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError},
-    time::Instant,
-};
+use tokio::time::Instant;
 
 use super::{
     layer::as_inner,
@@ -21,6 +18,7 @@ use crate::{
     call::{Expiry, Method, Recall, Request, Response, Side, unless_recalled},
     code::Code,
     dispatch::{Dispatch, Layer},
+    places::Places,
     status::{Result, Status},
 };
 
@@ -36,7 +34,7 @@ struct State {
     name: &'static str,
     max: usize,
     queue: usize,
-    permits: Arc<Semaphore>,
+    places: Places,
     waiting: AtomicUsize,
 }
 
@@ -54,7 +52,7 @@ impl Limit {
             name,
             max,
             queue,
-            permits: Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS))),
+            places: Places::new(max),
             waiting: AtomicUsize::new(0),
         }))
     }
@@ -62,9 +60,7 @@ impl Limit {
     /// Returns the number of running calls.
     #[must_use]
     pub fn running(&self) -> usize {
-        self.0
-            .max
-            .saturating_sub(self.0.permits.available_permits())
+        self.0.places.taken()
     }
 
     /// Returns the number of waiting calls.
@@ -78,25 +74,30 @@ impl Limit {
         method: &Method,
         deadline: Option<Instant>,
         recall: Option<&Arc<Recall>>,
-    ) -> Result<OwnedSemaphorePermit> {
-        let permits = || Arc::clone(&self.0.permits);
-        match permits().try_acquire_owned() {
-            Ok(permit) => return Ok(permit),
-            Err(TryAcquireError::NoPermits) => {}
-            Err(TryAcquireError::Closed) => unreachable!("the semaphore is never closed"),
+    ) -> Result<Place> {
+        let places = &self.0.places;
+        if !places.try_enter() {
+            let _queued = QueuePlace::take(&self.0, method.path())?;
+            let mut expiry = Expiry::new(method.clone(), Side::Queue, deadline, None)?;
+            let entered = async {
+                places.enter().await.expect("the places are never closed");
+                Ok(())
+            };
+            expiry
+                .run(pin!(unless_recalled(recall, entered)))
+                .await
+                .map_err(Status::with_not_accepted)?;
         }
-        let _place = QueuePlace::take(&self.0, method.path())?;
-        let mut expiry = Expiry::new(method.clone(), Side::Queue, deadline, None)?;
-        let permit = expiry
-            .run(pin!(unless_recalled(recall, async {
-                Ok(permits()
-                    .acquire_owned()
-                    .await
-                    .expect("the semaphore is never closed"))
-            })))
-            .await
-            .map_err(Status::with_not_accepted)?;
-        Ok(permit)
+        Ok(Place(Arc::clone(&self.0)))
+    }
+}
+
+/// The place of a running call, which is released when dropped.
+struct Place(Arc<State>);
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.places.leave();
     }
 }
 
@@ -147,12 +148,12 @@ impl<D: Dispatch> Dispatch for Limited<D> {
     async fn dispatch(&self, request: Request) -> Result<Response> {
         let deadline = request.deadline;
         let recall = request.recall.as_ref();
-        let permit = self
+        let place = self
             .limit
             .acquire(&request.method, deadline, recall)
             .await?;
         observe(
-            Running(Some(permit)),
+            Running(Some(place)),
             deadline,
             pin!(self.inner.dispatch(request)),
         )
@@ -162,7 +163,7 @@ impl<D: Dispatch> Dispatch for Limited<D> {
     as_inner!();
 }
 
-struct Running(Option<OwnedSemaphorePermit>);
+struct Running(Option<Place>);
 
 impl Observer for Running {
     fn end(&mut self, _: Code) {

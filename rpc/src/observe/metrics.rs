@@ -4,11 +4,13 @@ use std::{
     collections::HashMap,
     fmt::{self, Display},
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
 };
+
+use arc_swap::ArcSwap;
 
 use super::{Family, names, oneway_dropped_total};
 use crate::{code::Code, method::MethodDescriptor};
@@ -18,7 +20,7 @@ use crate::{code::Code, method::MethodDescriptor};
 /// The number of series is limited by the number of existing methods: calls to all other methods are counted under the method name
 /// `unknown`.
 #[derive(Clone, Default)]
-pub struct Metrics(Arc<RwLock<HashMap<Key, Arc<MethodMetrics>>>>);
+pub struct Metrics(Arc<ArcSwap<HashMap<Key, Arc<MethodMetrics>>>>);
 
 /// The side of a call that is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -62,13 +64,15 @@ impl Metrics {
             Some(method) => (side, method.service().name, method.name()),
             None => (side, names::UNKNOWN, names::UNKNOWN),
         };
-        let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(metrics) = known.get(&key) {
+        if let Some(metrics) = self.0.load().get(&key) {
             return Arc::clone(metrics);
         }
-        drop(known);
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(all.entry(key).or_default())
+        self.0.rcu(|known| {
+            let mut all = HashMap::clone(known);
+            all.entry(key).or_default();
+            all
+        });
+        Arc::clone(&self.0.load()[&key])
     }
 
     /// Returns all metrics in the [text format of Prometheus](https://prometheus.io/docs/instrumenting/exposition_formats/), version 0.0.4.
@@ -76,8 +80,7 @@ impl Metrics {
     pub fn render(&self) -> String {
         let mut all: Vec<(Key, Arc<MethodMetrics>)> = self
             .0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
+            .load()
             .iter()
             .map(|(key, metrics)| (*key, Arc::clone(metrics)))
             .collect();
@@ -90,7 +93,7 @@ impl Metrics {
     /// Returns the number of calls that have not ended, over all methods.
     #[must_use]
     pub fn calls_in_flight(&self) -> u64 {
-        let methods = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let methods = self.0.load();
         let counts = methods
             .values()
             .map(|it| it.in_flight.load(Ordering::Relaxed));

@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use super::Transport;
@@ -167,6 +168,8 @@ pub struct Migration(Arc<Inner>);
 struct Inner {
     /// The number of the default [`Carry`], with the flag [`DIFFER`] if services differ. Most calls read only this field.
     summary: AtomicU8,
+    /// The value of `strategy`, which calls read without a lock.
+    current: ArcSwap<MigrationStrategy>,
     strategy: watch::Sender<Arc<MigrationStrategy>>,
 }
 
@@ -177,9 +180,11 @@ impl Migration {
     /// Creates a shared strategy.
     #[must_use]
     pub fn new(strategy: MigrationStrategy) -> Self {
+        let strategy = Arc::new(strategy);
         Self(Arc::new(Inner {
             summary: AtomicU8::new(summarize(&strategy)),
-            strategy: watch::Sender::new(Arc::new(strategy)),
+            current: ArcSwap::new(Arc::clone(&strategy)),
+            strategy: watch::Sender::new(strategy),
         }))
     }
 
@@ -188,10 +193,9 @@ impl Migration {
         // The lock of the sender is held while `summary` is written, so that two concurrent changes cannot leave a summary of one strategy
         // next to the other strategy.
         self.0.strategy.send_modify(|current| {
-            self.0
-                .summary
-                .store(summarize(&strategy), Ordering::Release);
             *current = Arc::new(strategy);
+            self.0.current.store(Arc::clone(current));
+            self.0.summary.store(summarize(current), Ordering::Release);
         });
     }
 
@@ -221,7 +225,7 @@ impl Migration {
     pub(super) fn of<'a>(&self, service: impl FnOnce() -> &'a str) -> Carry {
         let summary = self.0.summary.load(Ordering::Acquire);
         if summary & DIFFER != 0 {
-            return self.0.strategy.borrow().of(service());
+            return self.0.current.load().of(service());
         }
         Carry::ALL[usize::from(summary)]
     }

@@ -3,6 +3,7 @@
 use std::{
     fmt,
     future::poll_fn,
+    mem,
     pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
@@ -41,7 +42,8 @@ impl Access {
     /// Replaces the peers. Calls of peers that lost the required role end with `PERMISSION_DENIED`, and their handlers
     /// are dropped. See [`Permit`] for work that continues after its call.
     pub fn replace(&self, peers: Peers) {
-        self.0.peers.send_replace(peers);
+        self.0.peers.store(Arc::new(peers));
+        self.0.changes.send_replace(());
     }
 
     /// Checks whether a peer has the role that the method at `path` requires. Use it for operations that are not
@@ -78,7 +80,7 @@ impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access")
             .field("policy", &self.0.policy)
-            .field("peers", &self.0.peers.borrow())
+            .field("peers", &self.0.peers.load())
             .finish_non_exhaustive()
     }
 }
@@ -95,7 +97,7 @@ impl<D: Dispatch> Dispatch for Guarded<D> {
         let rules = &self.access.0;
         let caller = Caller::new(rules, &request);
         // Subscribe before the check, so that no change of the peers is missed in between.
-        let changes = rules.peers.subscribe();
+        let changes = rules.changes.subscribe();
         caller.check()?;
         if let Some(roles) = rules.roles(&request.peer) {
             request.set_extension(roles);
@@ -107,9 +109,18 @@ impl<D: Dispatch> Dispatch for Guarded<D> {
         let mut call = pin!(self.inner.dispatch(request));
         // The permission is checked before every step of the handler. After `Access::replace` has returned, the handler
         // can therefore not begin a change that the caller may not make any more.
-        let mut response = poll_fn(|cx| match revoked.as_mut().poll(cx) {
-            Poll::Ready(status) => Poll::Ready(Err(status)),
-            Poll::Pending => call.as_mut().poll(cx),
+        // The check above precedes the first step. Handlers that answer at once thus avoid the lock of `changes`.
+        let mut is_first = true;
+        let mut response = poll_fn(|cx| {
+            let is_first = mem::take(&mut is_first);
+            if is_first && let Poll::Ready(result) = call.as_mut().poll(cx) {
+                return Poll::Ready(result);
+            }
+            match revoked.as_mut().poll(cx) {
+                Poll::Ready(status) => Poll::Ready(Err(status)),
+                Poll::Pending if is_first => Poll::Pending,
+                Poll::Pending => call.as_mut().poll(cx),
+            }
         })
         .await?;
         if let (Some(redaction), Some(message)) = (&redaction, response.body.as_one()) {

@@ -8,7 +8,7 @@ use blixard_rpc::{
 };
 use tokio::sync::watch;
 
-use super::{peers::Peers, role::Role, rules::Rules};
+use super::{role::Role, rules::Rules};
 
 /// The caller of a method, and the rules that apply to it.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ impl Caller {
     }
 
     /// Waits until the caller loses the required role, and returns the status that ends the call.
-    pub(super) async fn revoked(self, mut changes: watch::Receiver<Peers>) -> Status {
+    pub(super) async fn revoked(self, mut changes: watch::Receiver<()>) -> Status {
         loop {
             // `self.rules` holds the sender, so the channel is never closed and `changed` cannot fail.
             let _ = changes.changed().await;

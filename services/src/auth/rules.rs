@@ -5,6 +5,7 @@ use std::{
     time::Instant,
 };
 
+use arc_swap::ArcSwap;
 use blixard_rpc::{
     Peer, Result, Status,
     call::{KeyId, Standing},
@@ -21,7 +22,9 @@ use super::{
 /// The policy and the current roles of the peers.
 pub(super) struct Rules {
     pub(super) policy: Policy,
-    pub(super) peers: watch::Sender<Peers>,
+    pub(super) peers: ArcSwap<Peers>,
+    /// Notified after `peers` has changed.
+    pub(super) changes: watch::Sender<()>,
     /// Limits of the log for unknown and for known peers, in this order. They are separate, so that a flood of calls
     /// from unknown peers cannot hide denied calls of known peers.
     denials: [Mutex<Denials>; 2],
@@ -31,18 +34,19 @@ impl Rules {
     pub(super) fn new(peers: Peers, policy: Policy) -> Self {
         Self {
             policy,
-            peers: watch::Sender::new(peers),
+            peers: ArcSwap::from_pointee(peers),
+            changes: watch::Sender::new(()),
             denials: Default::default(),
         }
     }
 
     pub(super) fn roles(&self, peer: &Peer) -> Option<Arc<Roles>> {
-        self.peers.borrow().find(peer).cloned()
+        self.peers.load().find(peer).cloned()
     }
 
     /// Returns whether the peer has the permissions of this role.
     pub(super) fn covers(&self, peer: &Peer, role: Role) -> bool {
-        let peers = self.peers.borrow();
+        let peers = self.peers.load();
         peers.find(peer).is_some_and(|roles| roles.covers(role))
     }
 
@@ -55,7 +59,7 @@ impl Rules {
     }
 
     pub(super) fn standing(&self, peer: &Peer) -> Standing {
-        let peers = self.peers.borrow();
+        let peers = self.peers.load();
         match peers.find(peer) {
             Some(roles) if roles.covers(Role::Node) => Standing::Node,
             Some(roles) if roles.covers(Role::Operator) => Standing::Operator,
@@ -71,7 +75,7 @@ impl Rules {
             Needed::Nothing => return Ok(()),
             Needed::Role(role) => role,
         };
-        let peers = self.peers.borrow();
+        let peers = self.peers.load();
         let known = peers.find(peer);
         if known.is_some_and(|known| known.covers(needed)) {
             return Ok(());

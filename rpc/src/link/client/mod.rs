@@ -11,12 +11,9 @@ mod liveness;
 mod monitor;
 mod patience;
 mod permit;
-mod places;
 mod reserve;
 mod state;
 mod stream;
 
 pub use connection::Connection;
 pub use liveness::LivenessConfig;
-#[cfg(feature = "grpc")]
-pub(crate) use places::Places;

@@ -17,7 +17,6 @@ use tokio::{
 use super::{
     calls::Calls,
     liveness::{Liveness, LivenessConfig},
-    places::Places,
     reserve::Reserve,
 };
 use crate::{
@@ -29,6 +28,7 @@ use crate::{
         services::RemoteServices,
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
     },
+    places::Places,
     status::{Result, Status},
     wire::{Hello, MethodRef, RequestHead, WireError},
 };

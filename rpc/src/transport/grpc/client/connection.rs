@@ -28,8 +28,8 @@ use super::{
 use crate::{
     call::{Method, Recall, Request, Response, unless_recalled},
     dispatch::Dispatch,
-    link::Places,
     method::Priority,
+    places::Places,
     status::{Result, Status},
     transport::grpc::{
         config::KeepAlive,

@@ -1,4 +1,4 @@
-//! Limit on the concurrent calls of a client, and the queue of the calls that wait for it.
+//! Limit on the concurrent calls, and the queue of the calls that wait for it. It takes no lock while no call waits.
 //!
 //! # Why no call waits for a free place
 //!
