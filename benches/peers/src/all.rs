@@ -35,17 +35,37 @@ pub(crate) struct Plan {
 
 impl Plan {
     fn wants(&self, work: &Work, stack: &Entry) -> bool {
-        let name = format!("{} {}", work.name, stack.name);
-        let is_named = self
-            .only
-            .iter()
-            .any(|part| name.starts_with(part.as_str()) || stack.name.starts_with(part.as_str()));
+        let is_named = self.only.iter().any(|part| selects(part, work, stack));
         stack.does(work) && (self.only.is_empty() || is_named)
     }
+
+    /// Checks that each part of `--only` selects something.
+    fn check(&self) -> Outcome<()> {
+        let is_used = |part: &str| {
+            let selected = |work| {
+                STACKS
+                    .iter()
+                    .any(|stack| stack.does(work) && selects(part, work, stack))
+            };
+            WORKS.iter().any(selected)
+        };
+        match self.only.iter().find(|part| !is_used(part)) {
+            Some(part) => Err(format!(
+                "--only {part:?} selects no workload that a stack supports; see `peers list`"
+            )
+            .into()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn selects(part: &str, work: &Work, stack: &Entry) -> bool {
+    format!("{} {}", work.name, stack.name).starts_with(part) || stack.name.starts_with(part)
 }
 
 /// Runs the benchmark, prints the results and saves them.
 pub(crate) fn all(plan: &Plan) -> Outcome<()> {
+    plan.check()?;
     let here = env::current_exe()?;
     let counted = counted(&here);
     let file = plan
@@ -56,7 +76,10 @@ pub(crate) fn all(plan: &Plan) -> Outcome<()> {
         (plan.json.is_some() || plan.more).then_some(&file),
         machine(plan.workers),
     )?;
-    eprintln!("the results are saved in {}", file.display());
+    eprintln!(
+        "the results will be saved in {} after each workload",
+        file.display()
+    );
     let (mut report, begin) = (Report::default(), Instant::now());
     let no_link = link::missing();
     if let Some(why) = &no_link {

@@ -18,7 +18,8 @@ peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
           [--json FILE] [--more]
     runs all stacks, which take turns in each round, for at most 20 minutes unless --rounds is given. PART is a prefix of `WORK STACK` or
     of `STACK`. FILE (default: peers.json beside the program) is updated after each workload, and the picture is drawn beside it. A later
-    run with the same --json replaces the results that it repeats, or adds its rounds with --more
+    run with the same --json replaces the results that it repeats, or adds its rounds with --more. --quick only checks that
+    everything runs: its figures mean nothing
 peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
 peers growth
@@ -50,12 +51,15 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
         "growth" => growth::run(),
         "relay" => relay::run(&plan(args)?),
         "table" => {
-            let file = args.next().ok_or(USAGE)?;
+            let file = args.next().ok_or("expected `peers table FILE`")?;
             print!("{}", table::tables(&Report::read(file.as_ref())?));
             Ok(())
         }
         "plot" => {
-            let (file, picture) = (args.next().ok_or(USAGE)?, args.next().ok_or(USAGE)?);
+            let (file, picture) = args
+                .next()
+                .zip(args.next())
+                .ok_or("expected `peers plot FILE PICTURE`")?;
             plot::plot(&Report::read(file.as_ref())?, picture.as_ref())
         }
         "list" => {
@@ -81,7 +85,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             while let Some(arg) = args.next() {
                 match arg {
                     "--time" => time = milliseconds(args.next())?,
-                    "--workers" => workers = number(args.next())?,
+                    "--workers" => workers = number(arg, args.next())?,
                     link::CARRIED => carried = true,
                     unknown => return Err(format!("unknown argument {unknown}\n{USAGE}").into()),
                 }
@@ -109,8 +113,8 @@ fn plan<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<Plan> {
     while let Some(arg) = args.next() {
         match arg {
             "--quick" => (plan.rounds, plan.time) = (1, Duration::from_millis(50)),
-            "--rounds" => (plan.rounds, plan.limit) = (number(args.next())?, None),
-            "--workers" => plan.workers = number(args.next())?,
+            "--rounds" => (plan.rounds, plan.limit) = (number(arg, args.next())?, None),
+            "--workers" => plan.workers = number(arg, args.next())?,
             "--time" => plan.time = milliseconds(args.next())?,
             "--only" => {
                 let only = args.next().ok_or("--only needs parts of names")?;
@@ -126,13 +130,13 @@ fn plan<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<Plan> {
     Ok(plan)
 }
 
-fn number(arg: Option<&str>) -> Outcome<usize> {
-    Ok(arg.ok_or("a number is missing")?.parse()?)
+fn number(option: &str, value: Option<&str>) -> Outcome<usize> {
+    let number = value.and_then(|it| it.parse().ok()).filter(|it| *it > 0);
+    Ok(number.ok_or_else(|| format!("{option} needs a whole number above 0"))?)
 }
 
-fn milliseconds(arg: Option<&str>) -> Outcome<Duration> {
-    let arg = arg.ok_or("--time needs milliseconds")?;
-    Ok(Duration::from_millis(arg.parse()?))
+fn milliseconds(value: Option<&str>) -> Outcome<Duration> {
+    Ok(Duration::from_millis(number("--time", value)? as u64))
 }
 
 fn find<T>(all: &'static [T], name: &str, name_of: fn(&T) -> &'static str) -> Outcome<&'static T> {

@@ -71,6 +71,10 @@ const LEFT_OUT: [&str; 3] = ["ours-iroh-100", "ours-memory", "irpc-tuned"];
 /// Draws the panels with the results in the report.
 pub(crate) fn plot(report: &Report, file: &Path) -> Outcome<()> {
     let works = report.works();
+    let charted = PANELS.map(|panel| panel.work);
+    if !works.iter().any(|it| charted.contains(&it.work)) {
+        return Err("the results contain none of the workloads of the picture; run `peers all` without --only".into());
+    }
     let area = SVGBackend::new(file, (WIDTH, HEIGHT)).into_drawing_area();
     area.fill(&WHITE)?;
     let panels = area.margin(8, 8, 8, 8).split_evenly((3, 2));

@@ -54,7 +54,9 @@ pub(crate) struct Report {
 impl Report {
     /// Reads the results of an earlier run.
     pub(crate) fn read(file: &Path) -> Outcome<Self> {
-        Ok(serde_json::from_slice(&fs::read(file)?)?)
+        let read = || Outcome::Ok(serde_json::from_slice(&fs::read(file)?)?);
+        read()
+            .map_err(|error| format!("cannot read results from {}: {error}", file.display()).into())
     }
 
     /// Returns the results in `file`, if it exists, to which a run on `machine` adds.
