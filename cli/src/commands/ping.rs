@@ -23,7 +23,8 @@ use crate::{
 
 /// Measure round trips to a target, and show whether the path is direct or relayed
 ///
-/// Over gRPC, a round trip is a health check. Any answer of the server counts.
+/// Over gRPC, a round trip is a health check. Any answer of the server counts. An answer does not show that calls are permitted:
+/// `blixard doctor` checks that.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   blixard ping \"$TICKET\"
@@ -53,7 +54,11 @@ impl Ping {
         let (Some(min), Some(max)) = (times.first(), times.last()) else {
             return result;
         };
-        let (sent, answered, median) = (results.len(), times.len(), times[times.len() / 2]);
+        let (sent, answered, median) = (
+            results.len(),
+            times.len(),
+            times[times.len() / 2].midpoint(times[(times.len() - 1) / 2]),
+        );
         output.result(
             &json!({ "sent": sent, "answered": answered, "min_ms": min, "median_ms": median, "max_ms": max }),
             [format!("{answered} of {sent} answered; min {min:.2} ms, median {median:.2} ms, max {max:.2} ms")],

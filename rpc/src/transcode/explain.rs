@@ -95,8 +95,9 @@ fn allowed(kind: &Kind) -> String {
         Kind::Message(message) => {
             well_known(message).unwrap_or_else(|| match message.fields().len() {
                 0 => "the empty object {}".to_owned(),
-                _ => format!(
-                    "an object with the fields {}",
+                count => format!(
+                    "an object with the field{} {}",
+                    if count == 1 { "" } else { "s" },
                     list(message.fields().map(|it| it.json_name().to_owned()))
                 ),
             })

@@ -44,7 +44,7 @@ impl ConnectProtocol {
             Method::Path(_) => (self.forwarded)().await?,
         };
         find_method(&pool, method.path())
-            .ok_or_else(|| Status::unimplemented("the server has no schema of this method to convert JSON; check the path, or send protobuf"))
+            .ok_or_else(|| Status::unimplemented("the server has no schema of this method to convert JSON; check the path, which has the form /package.Service/Method, or send protobuf"))
     }
 }
 
