@@ -1,7 +1,6 @@
 //! [`Metrics`]: counters of calls and their output as Prometheus text. The layer [`Measure`](crate::middleware::Measure) records the calls.
 
 use std::{
-    collections::HashMap,
     fmt::{self, Display},
     sync::{
         Arc,
@@ -10,9 +9,7 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
-
-use super::{Family, names, oneway_dropped_total};
+use super::{Family, names, oneway_dropped_total, registry::Registry};
 use crate::{code::Code, method::MethodDescriptor};
 
 /// Counters of calls. Clones share the same counters.
@@ -20,7 +17,7 @@ use crate::{code::Code, method::MethodDescriptor};
 /// The number of series is limited by the number of existing methods: calls to all other methods are counted under the method name
 /// `unknown`.
 #[derive(Clone, Default)]
-pub struct Metrics(Arc<ArcSwap<HashMap<Key, Arc<MethodMetrics>>>>);
+pub struct Metrics(Arc<Registry<Key, Arc<MethodMetrics>>>);
 
 /// The side of a call that is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -64,15 +61,7 @@ impl Metrics {
             Some(method) => (side, method.service().name, method.name()),
             None => (side, names::UNKNOWN, names::UNKNOWN),
         };
-        if let Some(metrics) = self.0.load().get(&key) {
-            return Arc::clone(metrics);
-        }
-        self.0.rcu(|known| {
-            let mut all = HashMap::clone(known);
-            all.entry(key).or_default();
-            all
-        });
-        Arc::clone(&self.0.load()[&key])
+        Arc::clone(self.0.of(key))
     }
 
     /// Returns all metrics in the [text format of Prometheus](https://prometheus.io/docs/instrumenting/exposition_formats/), version 0.0.4.
@@ -80,9 +69,8 @@ impl Metrics {
     pub fn render(&self) -> String {
         let mut all: Vec<(Key, Arc<MethodMetrics>)> = self
             .0
-            .load()
             .iter()
-            .map(|(key, metrics)| (*key, Arc::clone(metrics)))
+            .map(|(key, metrics)| (key, Arc::clone(metrics)))
             .collect();
         all.sort_by_key(|(key, _)| *key);
         let mut out = String::new();
@@ -93,10 +81,10 @@ impl Metrics {
     /// Returns the number of calls that have not ended, over all methods.
     #[must_use]
     pub fn calls_in_flight(&self) -> u64 {
-        let methods = self.0.load();
-        let counts = methods
-            .values()
-            .map(|it| it.in_flight.load(Ordering::Relaxed));
+        let counts = self
+            .0
+            .iter()
+            .map(|(_, it)| it.in_flight.load(Ordering::Relaxed));
         u64::try_from(counts.sum::<i64>()).unwrap_or(0)
     }
 }

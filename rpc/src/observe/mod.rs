@@ -6,6 +6,7 @@ mod metrics;
 pub mod names;
 mod oneway;
 mod propagate;
+mod registry;
 
 pub use family::Family;
 pub(crate) use log_limiter::LogLimiter;
