@@ -16,7 +16,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Counts the calls in flight and makes further calls wait in first-in, first-out order.
 ///
@@ -112,6 +112,21 @@ impl Places {
     /// Fails all calls that wait, now or later, with [`Closed`].
     pub(crate) fn close(&self) {
         self.granted.close();
+    }
+
+    /// Takes a place that was handed over in excess. Calls that were woken count as waiting until they run, so that more places than
+    /// they need can be handed over meanwhile.
+    pub(crate) fn try_enter_spare(&self) -> bool {
+        self.granted
+            .try_acquire()
+            .map(SemaphorePermit::forget)
+            .is_ok()
+    }
+
+    /// Returns the number of places that belong to a call.
+    pub(crate) fn used(&self) -> usize {
+        self.taken()
+            .saturating_sub(self.granted.available_permits())
     }
 
     #[inline]

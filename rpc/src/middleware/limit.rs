@@ -60,7 +60,7 @@ impl Limit {
     /// Returns the number of running calls.
     #[must_use]
     pub fn running(&self) -> usize {
-        self.0.places.taken()
+        self.0.places.used()
     }
 
     /// Returns the number of waiting calls.
@@ -76,7 +76,7 @@ impl Limit {
         recall: Option<&Arc<Recall>>,
     ) -> Result<Place> {
         let places = &self.0.places;
-        if !places.try_enter() {
+        if !places.try_enter() && !places.try_enter_spare() {
             let _queued = QueuePlace::take(&self.0, method.path())?;
             let mut expiry = Expiry::new(method.clone(), Side::Queue, deadline, None)?;
             let entered = async {

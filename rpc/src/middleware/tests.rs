@@ -145,6 +145,20 @@ async fn a_limit_holds_until_streams_end() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_woken_call_holds_only_its_own_place() {
+    let limit = Limit::with_queue("test", 3, 1);
+    let (client, _) = in_memory_with(|router| router.layer(limit.clone()));
+    let streams = join_all([(); 3].map(|()| client.count("1 hang"))).await;
+    let mut woken = std::pin::pin!(client.ask(UNARY, "hello"));
+    assert!(futures_util::poll!(&mut woken).is_pending());
+    drop(streams);
+    assert_eq!(limit.running(), 1);
+    assert_eq!(code(client.ask(UNARY, "hello").await), Code::Ok);
+    assert_eq!(code(woken.await), Code::Ok);
+    assert_eq!((limit.running(), limit.waiting()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_thousand_calls_share_a_limit() {
     let limit = Limit::with_queue("test", 10, 990);
     let (client, _) = in_memory_with(|router| router.layer(limit.clone()));
