@@ -16,6 +16,7 @@ use blixard_rpc::{
     method::{MethodDescriptor, ServiceDescriptor},
 };
 use bytes::Bytes;
+use tokio::task::unconstrained;
 
 use super::{caller::Caller, peers::Peers, policy::Policy, redact::Redaction, rules::Rules};
 use crate::permit::Permit;
@@ -105,11 +106,12 @@ impl<D: Dispatch> Dispatch for Guarded<D> {
         let permitted = caller.clone();
         request.set_extension(Permit::new(move || permitted.check()));
         let redaction = Redaction::of(&request, &caller);
-        let mut revoked: Revoked = Box::pin(caller.revoked(changes));
+        let mut revoked: Revoked = Box::pin(unconstrained(caller.clone().revoked(changes)));
         let mut call = pin!(self.inner.dispatch(request));
         // The permission is checked before every step of the handler. After `Access::replace` has returned, the handler
         // can therefore not begin a change that the caller may not make any more.
-        // The check above precedes the first step. Handlers that answer at once thus avoid the lock of `changes`.
+        // Waiting for changes takes a lock. A handler that answers in its first step needs only this check.
+        caller.check()?;
         let mut is_first = true;
         let mut response = poll_fn(|cx| {
             let is_first = mem::take(&mut is_first);

@@ -25,6 +25,8 @@ pub(super) struct Rules {
     pub(super) peers: ArcSwap<Peers>,
     /// Notified after `peers` has changed.
     pub(super) changes: watch::Sender<()>,
+    /// Dropping the last receiver takes a lock, so the receiver of a call must not be the last one.
+    _receiver: watch::Receiver<()>,
     /// Limits of the log for unknown and for known peers, in this order. They are separate, so that a flood of calls
     /// from unknown peers cannot hide denied calls of known peers.
     denials: [Mutex<Denials>; 2],
@@ -32,10 +34,12 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) fn new(peers: Peers, policy: Policy) -> Self {
+        let (changes, _receiver) = watch::channel(());
         Self {
             policy,
             peers: ArcSwap::from_pointee(peers),
-            changes: watch::Sender::new(()),
+            changes,
+            _receiver,
             denials: Default::default(),
         }
     }
