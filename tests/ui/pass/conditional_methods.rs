@@ -28,6 +28,13 @@ pub trait Conditional {
     async fn either(&self) -> Result<String>;
     #[cfg(not(unix))]
     async fn either(&self) -> Result<u32>;
+    #[cfg(unix)]
+    async fn again(&self) -> Result<u32> {
+        Ok(1)
+    }
+    async fn after_all(&self) -> Result<u32> {
+        Ok(2)
+    }
 }
 
 struct Real;
@@ -59,10 +66,11 @@ fn main() {
         );
         assert_eq!(client.last(1, 2).await.unwrap(), "last 1 2");
         assert_eq!(client.either().await.unwrap(), "either");
+        assert_eq!(client.after_all().await.unwrap(), 2);
     });
     let methods = ConditionalService::descriptor().methods;
     let names: Vec<_> = methods.iter().map(|method| method.name()).collect();
-    assert_eq!(names, ["First", "Here", "Last", "Either"]);
+    assert_eq!(names, ["First", "Here", "Last", "Either", "Again", "AfterAll"]);
     assert!(
         methods
             .iter()

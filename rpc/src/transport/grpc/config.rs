@@ -20,8 +20,8 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 pub const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Default limit for the bytes of incomplete requests that a server buffers, over all its connections: one hundred requests of maximum
-/// size. The buffer of a message counts, which grows with the received bytes to at most 16 times their number, and not with the announced
-/// length. A request that consists of one message is complete when the client has ended the stream.
+/// size. The buffer of a message counts, which grows with the received bytes to at most 16 times their number or 4 KiB, and not with the
+/// announced length. A request that consists of one message is complete when the client has ended the stream.
 pub const MAX_INBOUND_BYTES: usize = 100 * MAX_MESSAGE_BYTES;
 
 /// Default limit for the bytes of responses that their clients do not read, over all connections of a server. A response counts once its

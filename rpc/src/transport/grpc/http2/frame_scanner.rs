@@ -97,7 +97,7 @@ impl FrameScanner {
     }
 
     fn begin(&mut self, header: [u8; HEADER_BYTES], report: &mut impl FnMut(Seen)) {
-        // The connection preface. As a frame header, these letters would mean a length above the 64 KiB that `h2` accepts.
+        // The connection preface. As a frame header, these letters would mean a length above `MAX_FRAME_BYTES`.
         if header.starts_with(b"PRI") {
             self.payload_bytes = PREFACE_BYTES - HEADER_BYTES;
             return;
