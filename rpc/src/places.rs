@@ -14,7 +14,10 @@
 //! - The semaphore itself only promises acquire and release ordering. On some processors both sides may therefore miss the permit in the
 //!   second case. The place then stays reserved until the next call waits, which receives the permit immediately.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::SeqCst},
+};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -170,6 +173,22 @@ impl Places {
         }
         self.granted.acquire().await.map_err(|_| Closed)?.forget();
         Ok(())
+    }
+}
+
+/// The place of a call. Dropping it admits the next call.
+pub(crate) struct Place(Arc<Places>);
+
+impl Place {
+    /// Owns the place that the caller has just entered.
+    pub(crate) fn entered(places: &Arc<Places>) -> Self {
+        Self(Arc::clone(places))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.leave();
     }
 }
 

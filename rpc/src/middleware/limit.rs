@@ -18,7 +18,7 @@ use crate::{
     call::{Expiry, Method, Recall, Request, Response, Side, unless_recalled},
     code::Code,
     dispatch::{Dispatch, Layer},
-    places::Places,
+    places::{Place, Places},
     status::{Result, Status},
 };
 
@@ -34,7 +34,7 @@ struct State {
     name: &'static str,
     max: usize,
     queue: usize,
-    places: Places,
+    places: Arc<Places>,
     waiting: AtomicUsize,
 }
 
@@ -52,7 +52,7 @@ impl Limit {
             name,
             max,
             queue,
-            places: Places::new(max),
+            places: Arc::new(Places::new(max)),
             waiting: AtomicUsize::new(0),
         }))
     }
@@ -88,16 +88,7 @@ impl Limit {
                 .await
                 .map_err(Status::with_not_accepted)?;
         }
-        Ok(Place(Arc::clone(&self.0)))
-    }
-}
-
-/// The place of a running call, which is released when dropped.
-struct Place(Arc<State>);
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.0.places.leave();
+        Ok(Place::entered(places))
     }
 }
 

@@ -29,7 +29,7 @@ use crate::{
     call::{Method, Recall, Request, Response, unless_recalled},
     dispatch::Dispatch,
     method::Priority,
-    places::Places,
+    places::{Place, Places},
     status::{Result, Status},
     transport::grpc::{
         config::KeepAlive,
@@ -228,7 +228,7 @@ impl GrpcConnection {
             // Boxed, since few calls have to wait. Otherwise every call would reserve the memory for this future.
             Box::pin(self.wait_for_place(call)).await?;
         }
-        Ok(Place(Arc::clone(places)))
+        Ok(Place::entered(places))
     }
 
     /// Waits for a place until the call's deadline. The error then names the limit of the server, which the error of the caller's own timer
@@ -276,15 +276,6 @@ struct WaitingCall<'a> {
     priority: Priority,
     deadline: Option<Instant>,
     recall: Option<&'a Arc<Recall>>,
-}
-
-/// A call's share of the server's concurrency limit. Dropping it admits the next call.
-struct Place(Arc<Places>);
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.0.leave();
-    }
 }
 
 /// Returns the number of concurrent calls that are available to calls of every priority. If the server accepts more than one call at once,
