@@ -3,7 +3,7 @@
 //! `path lane 64 20000` makes 20000 calls over a lane with 64 calls in flight. Both ends run on one thread and communicate over pipes in
 //! memory. The count is the same in every run with the same binary and arguments, so the difference between two runs of different length
 //! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `grpc` makes
-//! calls over HTTP/2. `.ci/instructions` compares all results with `counts.txt`.
+//! calls over HTTP/2, and `items` counts the items of streams instead of calls. `.ci/instructions` compares all results with `counts.txt`.
 
 mod frames;
 mod pipe;
@@ -11,7 +11,7 @@ mod pipe;
 use std::{error::Error, sync::Arc, time::Duration};
 
 use blixard_rpc::{
-    Channel, Memory, Result, Router, iroh_service,
+    Channel, Memory, Result, Router, Streaming, iroh_service,
     link::{CallCount, Connection, Limits, LivenessConfig, Peaks, Services, serve},
     middleware::{Authorize, Caller, Deadline, Limit, Measure, Retry, Trace},
     observe::Metrics,
@@ -24,6 +24,7 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 #[iroh_service(package = "bench.v1")]
 trait Bench {
     async fn echo(&self, payload: Bytes) -> Result<Bytes>;
+    async fn items(&self, count: u64) -> Result<Streaming<Bytes>>;
 }
 
 struct Answers;
@@ -32,10 +33,16 @@ impl Bench for Answers {
     async fn echo(&self, payload: Bytes) -> Result<Bytes> {
         Ok(payload)
     }
+
+    async fn items(&self, count: u64) -> Result<Streaming<Bytes>> {
+        let item = Bytes::from(PAYLOAD.to_vec());
+        Ok(Streaming::from_iter((0..count).map(move |_| item.clone())))
+    }
 }
 
-const USAGE: &str =
-    "path frames|grpc|lane|memory|authorize|deadline|limit|measure|retry|trace IN_FLIGHT CALLS";
+const PAYLOAD: &[u8] = &[7; 64];
+
+const USAGE: &str = "path frames|grpc|items|lane|memory|authorize|deadline|limit|measure|retry|trace IN_FLIGHT CALLS";
 
 fn main() -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -59,7 +66,7 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
     let (_drain, stop) = watch::channel(None);
     let channel = if way == "grpc" {
         over_grpc(router).await?
-    } else if way != "lane" {
+    } else if !matches!(way, "lane" | "items") {
         Channel::new(Memory::new(layered(router, way)?))
     } else {
         let services = Services::new(router.services());
@@ -82,7 +89,13 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
         connection.hello().await?;
         Channel::new(connection)
     };
-    drive(BenchClient::new(channel), in_flight, calls).await
+    let client = BenchClient::new(channel);
+    if way == "items" {
+        let mut items = client.items(calls as u64).await?;
+        while items.next().await.transpose()?.is_some() {}
+        return Ok(());
+    }
+    drive(client, in_flight, calls).await
 }
 
 /// Adds the middleware with this name. Its cost is the difference to `memory`.
@@ -114,7 +127,8 @@ async fn over_grpc(router: Router) -> Outcome<Channel> {
 
         async fn accept(&mut self) -> std::io::Result<(DuplexStream, Peer)> {
             match self.0.take() {
-                Some(io) => Ok((io, Peer::Unknown)),
+                // A client with an address, as over TCP. For other clients, the server also scans the headers for the path of a socket.
+                Some(io) => Ok((io, Peer::Address(([127, 0, 0, 1], 1).into()))),
                 None => std::future::pending().await,
             }
         }
@@ -132,7 +146,7 @@ async fn over_grpc(_: Router) -> Outcome<Channel> {
 
 /// Distributes `calls` over concurrent callers, each in its own task. Each caller waits for the response before its next call.
 async fn drive(client: BenchClient, in_flight: usize, calls: usize) -> Outcome<()> {
-    let payload = Bytes::from_static(&[7; 64]);
+    let payload = Bytes::from_static(PAYLOAD);
     let callers: Vec<_> = (0..in_flight)
         .map(|_| tokio::spawn(caller(client.clone(), payload.clone(), calls / in_flight)))
         .collect();

@@ -117,7 +117,7 @@ impl SendHalf for Writer {
     }
 
     fn stopped(&mut self) -> impl Future<Output = ()> + Send + 'static {
-        std::future::ready(())
+        std::future::pending()
     }
 }
 
