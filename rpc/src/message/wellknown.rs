@@ -2,7 +2,7 @@
 //!
 //! `Bytes` and `Vec<u8>` are opaque payloads. In postcard, the payload is the complete message, so that large payloads are not copied.
 
-use std::{any::Any, mem};
+use std::any::{Any, TypeId};
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -41,11 +41,9 @@ impl<T: prost::Message + Default + 'static> Message for T {
 
     #[inline]
     fn into_encoded(self, codec: Codec) -> Result<Bytes, Self> {
-        let mut message = Some(self);
-        let place = (&mut message as &mut dyn Any).downcast_mut::<Option<Bytes>>();
-        match (codec, place) {
-            (Codec::Postcard, Some(bytes)) => Ok(bytes.take().unwrap_or_default()),
-            _ => Err(message.expect("it was put there")),
+        match codec {
+            Codec::Protobuf => Err(self),
+            Codec::Postcard => cast(self),
         }
     }
 
@@ -56,20 +54,11 @@ impl<T: prost::Message + Default + 'static> Message for T {
 
     #[inline]
     fn decode(codec: Codec, mut bytes: Bytes) -> Result<Self> {
-        let mut decoded = None::<Self>;
-        let place = &mut decoded as &mut dyn Any;
-        if let Some(decoded) = place.downcast_mut::<Option<Bytes>>() {
-            *decoded = match codec {
-                Codec::Protobuf => take_value(&mut bytes),
-                Codec::Postcard => Some(mem::take(&mut bytes)),
-            };
-        } else if codec == Codec::Postcard
-            && let Some(decoded) = place.downcast_mut::<Option<Vec<u8>>>()
-        {
-            *decoded = Some(mem::take(&mut bytes).into());
+        if is::<Self, Bytes>() && (codec == Codec::Postcard || strip_value_head(&mut bytes)) {
+            return Ok(cast(bytes).expect("the type was checked"));
         }
-        if let Some(decoded) = decoded {
-            return Ok(decoded);
+        if is::<Self, Vec<u8>>() && codec == Codec::Postcard {
+            return Ok(cast(Vec::from(bytes)).expect("the type was checked"));
         }
         <T as prost::Message>::decode(bytes).map_err(|error| {
             Status::internal(format!("cannot decode the message: {error}")).with_source(error)
@@ -90,6 +79,20 @@ fn opaque<T: 'static>(message: &T) -> Option<&[u8]> {
     bytes.or_else(|| message.downcast_ref::<Vec<u8>>().map(|bytes| &bytes[..]))
 }
 
+fn is<T: 'static, U: 'static>() -> bool {
+    TypeId::of::<T>() == TypeId::of::<U>()
+}
+
+/// Returns `value` as a `U` if both types are the same. The compiler removes the check.
+#[inline]
+fn cast<T: 'static, U: 'static>(value: T) -> Result<U, T> {
+    let mut value = Some(value);
+    let place = (&mut value as &mut dyn Any).downcast_mut::<Option<U>>();
+    place
+        .and_then(Option::take)
+        .ok_or_else(|| value.expect("the value was not taken"))
+}
+
 // `google.protobuf.BytesValue` is encoded and decoded here, because prost copies the payload.
 
 /// Key of field 1, which is length-delimited.
@@ -107,17 +110,18 @@ fn put_value(bytes: &[u8], out: &mut BytesMut) {
     out.extend_from_slice(bytes);
 }
 
-/// Returns the payload if the message has the form that [`put_value`] writes. All other forms are decoded by prost.
+/// Reduces a message to its payload if it has the form that [`put_value`] writes. All other forms are decoded by prost.
 #[inline]
-fn take_value(message: &mut Bytes) -> Option<Bytes> {
-    let mut rest = message.strip_prefix(&[VALUE_TAG])?;
-    let length = prost::encoding::decode_varint(&mut rest).ok()?;
-    if length != rest.len() as u64 {
-        return None;
+fn strip_value_head(message: &mut Bytes) -> bool {
+    let Some(mut rest) = message.strip_prefix(&[VALUE_TAG]) else {
+        return false;
+    };
+    let length = prost::encoding::decode_varint(&mut rest);
+    let is_plain = length.is_ok_and(|length| length == rest.len() as u64);
+    if is_plain {
+        message.advance(message.len() - rest.len());
     }
-    let head = message.len() - rest.len();
-    message.advance(head);
-    Some(mem::take(message))
+    is_plain
 }
 
 #[cfg(test)]

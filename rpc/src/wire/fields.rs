@@ -108,17 +108,20 @@ pub(super) fn put_with_length(out: &mut BytesMut, fill: impl FnOnce(&mut BytesMu
 ///
 /// This allows data to be written before its length is known. If the length does not fit into one byte, the data moves by two bytes.
 #[inline]
+pub fn set_length(out: &mut BytesMut, at: usize) {
+    match u8::try_from(out.len() - at - 1) {
+        Ok(length @ ..0x80) => out[at] = length,
+        _ => set_long_length(out, at),
+    }
+}
+
 #[allow(
     clippy::cast_possible_truncation,
     reason = "the masks leave only bits that fit"
 )]
-pub fn set_length(out: &mut BytesMut, at: usize) {
+fn set_long_length(out: &mut BytesMut, at: usize) {
     let end = out.len();
     let length = end - at - 1;
-    if length < 0x80 {
-        out[at] = length as u8;
-        return;
-    }
     debug_assert!(length < 1 << 21);
     out.extend_from_slice(&[0; 2]);
     out.copy_within(at + 1..end, at + 3);
@@ -130,14 +133,21 @@ pub fn set_length(out: &mut BytesMut, at: usize) {
 
 /// Appends several varints with a single write to `out`.
 #[inline]
+#[allow(clippy::cast_possible_truncation, reason = "the values fit")]
+fn append_varints<const N: usize>(out: &mut BytesMut, values: [u64; N]) {
+    if values.iter().all(|value| *value < 0x80) {
+        out.extend_from_slice(&values.map(|value| value as u8));
+    } else {
+        append_long_varints(out, values);
+    }
+}
+
+#[inline(never)]
 #[allow(
     clippy::cast_possible_truncation,
     reason = "the masks leave only bits that fit"
 )]
-fn append_varints<const N: usize>(out: &mut BytesMut, values: [u64; N]) {
-    if values.iter().all(|value| *value < 0x80) {
-        return out.extend_from_slice(&values.map(|value| value as u8));
-    }
+fn append_long_varints<const N: usize>(out: &mut BytesMut, values: [u64; N]) {
     let mut bytes = [[0; MAX_VARINT_BYTES]; N];
     let bytes = bytes.as_flattened_mut();
     let mut end = 0;

@@ -307,7 +307,15 @@ fn has_room(detail: &Detail, room_bytes: &mut usize) -> bool {
     true
 }
 
+#[inline]
 fn put_metadata(out: &mut BytesMut, number: u64, metadata: &Metadata) {
+    if !metadata.is_empty() {
+        put_entries(out, number, metadata);
+    }
+}
+
+#[inline(never)]
+fn put_entries(out: &mut BytesMut, number: u64, metadata: &Metadata) {
     for (key, value) in metadata.iter() {
         put_nested(out, number, |out| {
             put_bytes(out, 1, key.as_bytes());

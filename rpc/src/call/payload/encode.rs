@@ -13,7 +13,7 @@ use crate::{
     status::{Result, Status},
     wire::{
         limits::{MAX_METADATA_BYTES, MAX_METADATA_ENTRIES},
-        metadata_fits, set_length,
+        metadata_fits, put_length, set_length,
     },
 };
 
@@ -25,6 +25,10 @@ const SCRATCH_BYTES: usize = 8 * 1024;
 
 /// Maximum size of a message for which the buffer is reused, in bytes.
 pub(super) const SMALL_BYTES: usize = SCRATCH_BYTES / 4;
+
+/// Maximum size of an opaque payload that is copied rather than shared, in bytes. Sharing allocates a counter, or writes to a counter that
+/// other threads use too.
+const COPIED_BYTES: usize = 256;
 
 thread_local! {
     static SCRATCH: Cell<BytesMut> = Cell::new(BytesMut::new());
@@ -140,7 +144,9 @@ impl<T: 'static> Coding<T> {
 }
 
 fn encode<M: Message>(message: &M, codec: Codec, limit_bytes: usize, path: &str) -> Result<Bytes> {
-    if let Some(encoded) = message.encoded(codec) {
+    if let Some(encoded) = message.encoded(codec)
+        && encoded.len() > COPIED_BYTES
+    {
         check_content(encoded.len(), limit_bytes, path)?;
         return Ok(encoded.clone());
     }
@@ -183,11 +189,14 @@ fn append<M: Message>(
     path: &str,
     out: &mut BytesMut,
 ) -> Result<Option<Bytes>> {
-    if let Some(encoded) = message.encoded(codec)
-        && encoded.len() > SMALL_BYTES
-    {
+    if let Some(encoded) = message.encoded(codec) {
         check_content(encoded.len(), limit_bytes, path)?;
-        return Ok(Some(encoded.clone()));
+        if encoded.len() >= SMALL_BYTES {
+            return Ok(Some(encoded.clone()));
+        }
+        put_length(encoded.len(), out);
+        out.extend_from_slice(encoded);
+        return Ok(None);
     }
     let at = out.len();
     out.extend_from_slice(&[0]);
@@ -238,6 +247,7 @@ pub(crate) fn check_size(len_bytes: usize, limit_bytes: usize, path: &str) -> Re
 }
 
 /// Checks the size of the content of a message, without the bytes that its encoding adds.
+#[inline]
 fn check_content(content_bytes: usize, limit_bytes: usize, path: &str) -> Result<()> {
     if content_bytes <= limit_bytes {
         return Ok(());
@@ -319,6 +329,16 @@ mod tests {
         let small = encode(&Bytes::from_static(b"x"), Codec::Protobuf, 10, "/a/B").unwrap();
         assert_eq!(small[..], [0x0a, 1, b'x']);
         assert!(SCRATCH.take().capacity() > 0, "it is kept for the next one");
+    }
+
+    #[test]
+    fn only_small_opaque_payloads_are_copied() {
+        for (bytes, is_shared) in [(COPIED_BYTES, false), (COPIED_BYTES + 1, true)] {
+            let message = Bytes::from(vec![7; bytes]);
+            let encoded = encode(&message, Codec::Postcard, bytes, "/a/B").unwrap();
+            assert_eq!(encoded, message);
+            assert_eq!(encoded.as_ptr() == message.as_ptr(), is_shared);
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
 use tokio::task::coop::poll_proceed;
 
-use super::{Batch, Coding, Streaming, encode::SMALL_BYTES, streaming::ITEMS_PER_UNIT};
+use super::{Batch, Coding, Streaming, decoded::ITEMS_PER_UNIT, encode::SMALL_BYTES};
 use crate::{
     call::error::CallError,
     codec::Codec,
@@ -38,6 +38,8 @@ pub(crate) struct Encoded<T: 'static, E> {
     /// The next batch while it is being filled. Its first `whole_bytes` bytes are complete messages.
     batch: BytesMut,
     whole_bytes: usize,
+    /// Whether the last batch ended because it was full.
+    was_full: bool,
     /// The result that followed the last batch, to be returned after it.
     next: Option<Option<Result<Bytes>>>,
     /// Number of items taken between two readings of the clock. The number starts at 1, doubles while items are cheap to produce, and
@@ -63,6 +65,7 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
             path,
             batch: BytesMut::new(),
             whole_bytes: 0,
+            was_full: false,
             next: None,
             items_per_unit: 1,
             yields: false,
@@ -97,20 +100,38 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
             end_turn(cx);
             return Poll::Pending;
         }
+        if mem::take(&mut self.was_full) {
+            // The stream is probably still ready. A buffer that grows in steps would copy the batch once more.
+            self.batch.reserve(FULL_BYTES + SMALL_BYTES);
+        }
+        // A large message, or the reason why an item could not be encoded.
+        let mut unbatched = None;
         let mut begin = (self.items_per_unit == 1).then(Instant::now);
         while self.whole_bytes < FULL_BYTES {
             let Poll::Ready(turn) = poll_proceed(cx) else {
                 break;
             };
             for _ in 0..self.items_per_unit {
-                let Poll::Ready(item) = Pin::new(&mut self.stream).poll_next(cx) else {
+                let polled = self.stream.poll_read(cx, |item| {
+                    let appended = self.coding.append(
+                        item,
+                        self.codec,
+                        self.limit_bytes,
+                        self.path,
+                        &mut self.batch,
+                    );
+                    if !matches!(appended, Ok(None)) {
+                        unbatched = appended.transpose();
+                    }
+                });
+                let Poll::Ready(item) = polled else {
                     return self.end_pending();
                 };
                 turn.made_progress();
-                match self.append(item) {
-                    Some(Ok(None)) => self.whole_bytes = self.batch.len(),
-                    Some(Ok(Some(large))) => return self.end_batch(Some(Ok(large))),
-                    Some(Err(status)) => return self.end_batch(Some(Err(status))),
+                match item {
+                    Some(Ok(())) if unbatched.is_none() => self.whole_bytes = self.batch.len(),
+                    Some(Ok(())) => return self.end_batch(unbatched),
+                    Some(Err(error)) => return self.end_batch(Some(Err(error.into()))),
                     None => return self.end_batch(None),
                 }
             }
@@ -120,16 +141,8 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
             }
             self.items_per_unit = ITEMS_PER_UNIT.min(2 * self.items_per_unit);
         }
+        self.was_full = self.whole_bytes >= FULL_BYTES;
         self.end_pending()
-    }
-
-    /// Appends an item to the batch. Returns the encoded message instead if it is not small.
-    fn append(&mut self, item: Option<Result<T, E>>) -> Option<Result<Option<Bytes>>> {
-        Some(item?.map_err(Into::into).and_then(|item| {
-            let Self { codec, path, .. } = *self;
-            let (limit_bytes, batch) = (self.limit_bytes, &mut self.batch);
-            self.coding.append(&item, codec, limit_bytes, path, batch)
-        }))
     }
 
     /// Ends the messages with `status`, after those that are complete.

@@ -3,6 +3,7 @@
 mod batch;
 mod body;
 mod compression;
+mod decoded;
 mod encode;
 mod encoded;
 mod streaming;

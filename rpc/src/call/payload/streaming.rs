@@ -3,25 +3,19 @@
 use std::{
     fmt,
     future::poll_fn,
-    mem,
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
 use futures_core::Stream;
-use tokio::{sync::mpsc, task::coop::poll_proceed};
+use tokio::sync::mpsc;
 
-use super::{Batch, Body, encode::Decode};
+use super::{Body, decoded::Decoded, encode::Decode};
 use crate::{
     codec::Codec,
     metadata::Metadata,
-    proto::Unfolded,
     status::{Result, Status},
 };
-
-/// Number of items taken for one unit of the task's budget. The runtime intends one unit for one item; taking several items per unit costs
-/// less.
-pub(super) const ITEMS_PER_UNIT: usize = 8;
 
 /// A stream of typed messages, used both as an argument and as a result of methods.
 ///
@@ -34,20 +28,9 @@ pub struct Streaming<T, E = Status>(Source<T, E>);
 
 enum Source<T, E> {
     Boxed(Pin<Box<dyn Stream<Item = Result<T, E>> + Send>>),
-    Wire {
-        body: Body,
-        /// Remaining messages of the last batch.
-        batch: Batch,
-        /// Number of items that may be read before the budget of the task is checked again.
-        turn_items: usize,
-        codec: Codec,
-        limit_bytes: usize,
-        path: &'static str,
-        decode: Decode<T>,
-        error: fn(Status) -> E,
-        /// Share of the last item in the memory budget of all messages.
-        unfolded: Unfolded,
-    },
+    Iter(Box<dyn Iterator<Item = T> + Send>),
+    /// The messages of a call, and the conversion of its status.
+    Wire(Decoded<T>, fn(Status) -> E),
 }
 
 impl<T: Send + 'static, E: Send + 'static> Streaming<T, E> {
@@ -66,7 +49,7 @@ impl<T: Send + 'static, E: Send + 'static> Streaming<T, E> {
         I: IntoIterator<Item = T>,
         I::IntoIter: Send + 'static,
     {
-        Self::new(Iter(items.into_iter(), std::marker::PhantomData))
+        Self(Source::Iter(Box::new(items.into_iter())))
     }
 
     /// Creates a stream without items.
@@ -110,9 +93,28 @@ impl<T, E> Streaming<T, E> {
     /// call.
     pub fn take_trailers(&mut self) -> Metadata {
         match &mut self.0 {
-            Source::Wire { body, .. } => body.take_trailers(),
-            Source::Boxed(_) => Metadata::new(),
+            Source::Wire(items, _) => items.take_trailers(),
+            Source::Boxed(_) | Source::Iter(_) => Metadata::new(),
         }
+    }
+
+    /// Polls for the next item, and lends it to `read`.
+    ///
+    /// The item is not moved, because a processor stalls when it copies a value that was just written in smaller parts.
+    #[inline]
+    pub(super) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        read: impl FnOnce(&T),
+    ) -> Poll<Option<Result<(), E>>> {
+        if let Source::Iter(items) = &mut self.0 {
+            return Poll::Ready(items.next().as_ref().map(read).map(Ok));
+        }
+        let polled = Pin::new(self).poll_next(cx);
+        if let Poll::Ready(Some(Ok(item))) = &polled {
+            read(item);
+        }
+        polled.map_ok(drop)
     }
 
     /// Creates a stream that decodes the messages of `body`.
@@ -126,74 +128,20 @@ impl<T, E> Streaming<T, E> {
     where
         E: From<Status>,
     {
-        Self(Source::Wire {
-            body,
-            batch: Batch::EMPTY,
-            turn_items: 0,
-            codec,
-            limit_bytes,
-            path,
-            decode,
-            error: E::from,
-            unfolded: Unfolded::default(),
-        })
+        let items = Decoded::new(body, codec, limit_bytes, path, decode);
+        Self(Source::Wire(items, E::from))
     }
 }
 
 impl<T, E> Stream for Streaming<T, E> {
     type Item = Result<T, E>;
 
+    #[inline]
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match &mut self.get_mut().0 {
             Source::Boxed(stream) => stream.as_mut().poll_next(cx),
-            Source::Wire {
-                body,
-                batch,
-                turn_items,
-                codec,
-                limit_bytes,
-                path,
-                decode,
-                error,
-                unfolded,
-            } => {
-                // A stream that is always ready must not keep other tasks from running, and its reader must remain cancellable.
-                let turn = match *turn_items {
-                    0 => Some(ready!(poll_proceed(cx))),
-                    _ => None,
-                };
-                let message = loop {
-                    if let Some(message) = batch.next() {
-                        break Some(Ok(message));
-                    }
-                    match ready!(body.poll_batch(cx)) {
-                        Some(Ok(next)) => *batch = next,
-                        Some(Err(status)) => break Some(Err(status)),
-                        None => break None,
-                    }
-                };
-                if let Some(turn) = turn {
-                    turn.made_progress();
-                    *turn_items = ITEMS_PER_UNIT;
-                }
-                *turn_items -= 1;
-                Poll::Ready(message.map(|message| {
-                    let item = message.and_then(|message| {
-                        // The caller asks for the next item and is therefore done with the last one.
-                        drop(mem::take(unfolded));
-                        let item;
-                        (item, *unfolded) = Unfolded::of(message.len(), || {
-                            decode(message, *codec, *limit_bytes, path)
-                        });
-                        if item.is_err() {
-                            // The messages after one that cannot be decoded cannot be interpreted.
-                            (*body, *batch) = (Body::empty(), Batch::EMPTY);
-                        }
-                        item
-                    });
-                    item.map_err(*error)
-                }))
-            }
+            Source::Iter(items) => Poll::Ready(items.next().map(Ok)),
+            Source::Wire(items, error) => items.poll_next(cx).map_err(*error),
         }
     }
 }
@@ -245,18 +193,6 @@ impl<T, E> Sender<T, E> {
 impl<T, E> fmt::Debug for Sender<T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sender").finish_non_exhaustive()
-    }
-}
-
-struct Iter<I, E>(I, std::marker::PhantomData<fn() -> E>);
-
-impl<I, E> Unpin for Iter<I, E> {}
-
-impl<I: Iterator, E> Stream for Iter<I, E> {
-    type Item = Result<I::Item, E>;
-
-    fn poll_next(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Poll::Ready(self.get_mut().0.next().map(Ok))
     }
 }
 

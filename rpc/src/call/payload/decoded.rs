@@ -1,0 +1,146 @@
+//! [`Decoded`]: decodes a stream of messages.
+
+use std::{
+    mem,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use tokio::task::coop::poll_proceed;
+
+use super::{Batch, Body, encode::Decode};
+use crate::{codec::Codec, metadata::Metadata, proto::Unfolded, status::Result};
+
+/// Number of items taken for one unit of the task's budget. The runtime intends one unit for one item; taking several items per unit costs
+/// less.
+pub(super) const ITEMS_PER_UNIT: usize = 8;
+
+/// Decodes the messages of a body, one by one.
+pub(super) struct Decoded<T> {
+    messages: Messages,
+    codec: Codec,
+    limit_bytes: usize,
+    path: &'static str,
+    decode: Decode<T>,
+    /// Share of the last item in the memory budget of all messages.
+    unfolded: Unfolded,
+}
+
+/// The part of [`Decoded`] that does not depend on the type of the items.
+struct Messages {
+    body: Body,
+    /// Remaining messages of the last batch.
+    batch: Batch,
+    /// Number of items that may be read before the budget of the task is checked again.
+    turn_items: usize,
+}
+
+impl<T> Decoded<T> {
+    pub(super) fn new(
+        body: Body,
+        codec: Codec,
+        limit_bytes: usize,
+        path: &'static str,
+        decode: Decode<T>,
+    ) -> Self {
+        Self {
+            messages: Messages::new(body),
+            codec,
+            limit_bytes,
+            path,
+            decode,
+            unfolded: Unfolded::default(),
+        }
+    }
+
+    /// Polls for the next item.
+    #[inline]
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T>>> {
+        loop {
+            if self.messages.turn_items > 0
+                && let Some(message) = self.messages.batch.next()
+            {
+                self.messages.turn_items -= 1;
+                return Poll::Ready(Some(self.decode(message)));
+            }
+            match ready!(self.messages.poll_fill(cx)) {
+                Some(Ok(())) => {}
+                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
+                None => return Poll::Ready(None),
+            }
+        }
+    }
+
+    #[inline]
+    fn decode(&mut self, message: Bytes) -> Result<T> {
+        // The caller asks for the next item and is therefore done with the last one.
+        drop(mem::take(&mut self.unfolded));
+        let item;
+        (item, self.unfolded) = Unfolded::of(message.len(), || {
+            (self.decode)(message, self.codec, self.limit_bytes, self.path)
+        });
+        if item.is_err() {
+            self.messages.discard();
+        }
+        item
+    }
+
+    pub(super) fn take_trailers(&mut self) -> Metadata {
+        self.messages.body.take_trailers()
+    }
+}
+
+impl Messages {
+    const fn new(body: Body) -> Self {
+        Self {
+            body,
+            batch: Batch::EMPTY,
+            turn_items: 0,
+        }
+    }
+
+    /// Renews the turn if it is over, and the batch if it is empty. Returns `None` or an error at the end of the body.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<()>>> {
+        // A stream that is always ready must not keep other tasks from running, and its reader must remain cancellable.
+        let turn = match self.turn_items {
+            0 => Some(ready!(poll_proceed(cx))),
+            _ => None,
+        };
+        let mut filled = Some(Ok(()));
+        if self.batch.is_empty() {
+            let next = ready!(self.body.poll_batch(cx));
+            filled = next.map(|batch| batch.map(|batch| self.batch = batch));
+        }
+        if let Some(turn) = turn {
+            turn.made_progress();
+            self.turn_items = ITEMS_PER_UNIT;
+        }
+        if !matches!(filled, Some(Ok(()))) {
+            // The end counts as an item, since a caller may poll an ended stream in a loop.
+            self.turn_items -= 1;
+        }
+        Poll::Ready(filled)
+    }
+
+    /// Ends the stream after a message that cannot be decoded. The messages after it cannot be interpreted.
+    #[cold]
+    fn discard(&mut self) {
+        (self.body, self.batch) = (Body::empty(), Batch::EMPTY);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::{super::Coding, *};
+
+    #[tokio::test]
+    async fn polling_an_ended_stream_in_a_loop_yields() {
+        let decode = Coding::<Bytes>::OF.decoder();
+        let mut items = Decoded::new(Body::empty(), Codec::Postcard, 10, "/a/B", decode);
+        let yields =
+            poll_fn(|cx| Poll::Ready((0..10_000).any(|_| items.poll_next(cx).is_pending())));
+        assert!(yields.await);
+    }
+}
