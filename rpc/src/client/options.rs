@@ -310,8 +310,9 @@ impl ResponseMetadata {
 }
 
 /// Returns the time `deadline` from now, or `None` if that time is outside the range of the clock.
+#[inline]
 pub(super) fn after(deadline: Option<Duration>) -> Option<Instant> {
-    Instant::now().checked_add(deadline?)
+    deadline.and_then(|deadline| Instant::now().checked_add(deadline))
 }
 
 fn earliest(a: Option<Instant>, b: Option<Instant>) -> Option<Instant> {

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     call::{
-        Batch, Body, CallError, Codec, Coding, Encoded, Expiry, Method, Request, Response, Side,
-        Streaming,
+        Batch, Body, CallError, Codec, Coding, Encoded, Expiry, Extensions, Method, Peer, Request,
+        Response, Side, Streaming,
     },
     dispatch::Dispatch,
     metadata::Metadata,
@@ -377,20 +377,28 @@ impl Outgoing<'_> {
 
     #[inline]
     fn request(&self, codec: Codec, body: Body) -> Request {
-        let mut request = Request::new(self.method, codec, body);
-        request.deadline = self.deadline;
-        if let Some(options) = self.options {
-            request.metadata = options.request_metadata();
-            request.priority = options.priority_of(self.method);
-            request.compression = options.compression();
+        // Built in one expression, because moving a request after it was changed is expensive.
+        let (method, options) = (self.method, self.options);
+        Request {
+            method: Method::Known(method),
+            codec,
+            metadata: options.map_or_else(Metadata::new, CallOptions::request_metadata),
+            deadline: self.deadline,
+            priority: options.map_or(method.priority, |options| options.priority_of(method)),
+            peer: Peer::Memory,
+            body,
+            recall: None,
+            has_own_deadline: false,
+            compression: options.and_then(CallOptions::compression),
+            extensions: Extensions::new(),
         }
-        request
     }
 
     fn capture(&self) -> Option<ResponseMetadata> {
         self.options.and_then(CallOptions::captured).cloned()
     }
 
+    #[inline]
     fn captured(&self, result: Result<Response>) -> Result<Response> {
         match self.options.and_then(CallOptions::captured) {
             Some(capture) => capture.take_head(result),

@@ -31,7 +31,7 @@ use crate::{
     },
     method::{ServiceDescriptor, Shape},
     status::{Result, Status},
-    wire::{self, FrameType, RequestId, WireError, limits::MAX_HEAD_BYTES},
+    wire::{self, FrameType, RequestId, ResponseHead, WireError, limits::MAX_HEAD_BYTES},
 };
 
 impl<L: Link> Dispatch for Connection<L> {
@@ -113,7 +113,10 @@ impl<L: Link> Future for Call<'_, L> {
                     this.phase = Phase::Ready;
                     let permit = this.permit.take();
                     return Poll::Ready(match answer {
-                        Answer::Response(actual, response) if actual == Some(codec) => Ok(response),
+                        Answer::Response(actual, payload) if actual == Some(codec) => {
+                            decode_response(&payload)
+                                .map_err(|error| wire_status(Side::Client, &error))
+                        }
                         Answer::Response(..) => {
                             Err(wire_status(Side::Client, &WireError::Malformed("codec")))
                         }
@@ -190,15 +193,12 @@ impl<'a, L: Link> Call<'a, L> {
     /// Queues the request on a lane. A call that is alone on the lanes also writes it; see [`SharedPump`](crate::link::lane::SharedPump).
     fn send_on_lane(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>> {
         let state = self.connection.state();
-        let Some(Request {
-            priority, codec, ..
-        }) = self.request
-        else {
+        let Some(request) = &self.request else {
             return Ok(None);
         };
-        let lane = self.connection.lane(priority);
+        let (codec, is_oneway) = (request.codec, request.is_oneway());
+        let lane = self.connection.lane(request.priority);
         let mut call = LaneCall::begin(state, lane, cx.waker().clone())?;
-        let is_oneway = self.request.as_ref().is_some_and(Request::is_oneway);
         let mut pump = (call.is_alone && !is_oneway)
             .then(|| call.lane.pump.try_take())
             .flatten();
@@ -207,13 +207,12 @@ impl<'a, L: Link> Call<'a, L> {
             None if call.is_alone => Wake::Now,
             None => Wake::Last,
         };
-        // `try_put` takes the request, so that its memory is free while the call waits.
-        let put = call
-            .lane
-            .outbox
-            .try_put(wake, &mut self.request, |request, out| {
-                put_request(state, &request, call.id, is_oneway, out);
-            });
+        let fill = |out: &mut BytesMut| put_request(state, request, call.id, is_oneway, out);
+        let put = call.lane.outbox.try_put(wake, fill);
+        if put == Put::Queued {
+            // Frees the memory of the request while the call waits.
+            self.request = None;
+        }
         let mut listens = false;
         if put == Put::Queued
             && let Some(pump) = &mut pump
@@ -397,6 +396,22 @@ fn fits_lane(request: &Request) -> bool {
     let method = request.method.descriptor();
     method.is_none_or(|method| method.shape == Shape::Unary)
         && head_bytes + message.len() <= MAX_HEAD_BYTES
+}
+
+/// Decodes the payload of a Response frame from a lane.
+///
+/// The caller does this rather than the lane's task. The caller has usually just freed its previous message, so that the allocator reuses
+/// that memory without a lock.
+#[inline]
+fn decode_response(payload: &[u8]) -> Result<Response, WireError> {
+    let (head, message) = wire::split_call(payload)?;
+    let head = ResponseHead::decode(head)?;
+    // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
+    let body = Body::one(Bytes::copy_from_slice(message)).with_trailers(head.trailers);
+    Ok(Response {
+        metadata: head.metadata,
+        body,
+    })
 }
 
 /// Appends the Request frame of a call on a lane.

@@ -17,17 +17,13 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{
-    call::{Codec, Response},
-    status::Status,
-    wire::RequestId,
-};
+use crate::{call::Codec, status::Status, wire::RequestId};
 
 /// Answer to a call on a lane. `R` reads the frames of a stream.
 #[derive(Debug)]
 pub(crate) enum Answer<R> {
-    /// Complete response from the lane, and the codec in the header of its frame.
-    Response(Option<Codec>, Response),
+    /// Codec and payload of a Response frame from the lane. The payload keeps the received packets in memory until the caller decodes it.
+    Response(Option<Codec>, Bytes),
     /// Response that is too large for a lane and arrives on its own stream. Contains the rest of the stream and the payload of the first
     /// frame. The reader is boxed because all other variants are small, and answers are moved twice.
     Stream(Box<R>, Bytes),

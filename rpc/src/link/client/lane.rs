@@ -11,7 +11,6 @@ use super::{
     state::{ReadingTask, State},
 };
 use crate::{
-    call::{Body, Response},
     link::{
         budget::Budget,
         io::{Broken, Link, SendHalf, StreamCode},
@@ -20,7 +19,7 @@ use crate::{
     },
     method::Priority,
     status::{Result, Status},
-    wire::{self, FrameType, Header, Hello, RequestId, ResponseHead, StatusHead, WireError},
+    wire::{FrameType, Header, Hello, RequestId, StatusHead, WireError},
 };
 
 /// Maximum time between the end of a lane by the server and the end of the connection.
@@ -162,11 +161,22 @@ pub(super) struct Responses<L: Link> {
 }
 
 impl<L: Link> Frames for Responses<L> {
-    fn on_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), ReadError> {
+    fn on_frame(
+        &mut self,
+        header: Header,
+        payload: &[u8],
+        buffer: &Bytes,
+    ) -> Result<(), ReadError> {
         match header.kind {
-            FrameType::Response | FrameType::Error => {
-                self.arrived
-                    .push((header.id, decode_answer(header, payload)));
+            FrameType::Response => {
+                let answer = Answer::Response(header.codec, buffer.slice_ref(payload));
+                self.arrived.push((header.id, answer));
+            }
+            FrameType::Error => {
+                // A status that cannot be decoded fails its call, not the lane.
+                let status = StatusHead::decode(payload);
+                let status = status.unwrap_or_else(|error| wire_status(Side::Client, &error));
+                self.arrived.push((header.id, Answer::Failed(status)));
             }
             FrameType::Pong => {
                 self.state.liveness.on_pong(header.id);
@@ -197,27 +207,6 @@ impl<L: Link> Frames for Responses<L> {
     fn is_done(&self) -> bool {
         self.outbox.is_retired() && !self.state.calls.has_on_lane(self.lane)
     }
-}
-
-/// Decodes a Response or Error frame. A frame that cannot be decoded fails its call, not the lane.
-fn decode_answer<R>(header: Header, payload: &[u8]) -> Answer<R> {
-    let answer = if header.kind == FrameType::Error {
-        StatusHead::decode(payload).map(Answer::Failed)
-    } else {
-        decode_response(payload).map(|response| Answer::Response(header.codec, response))
-    };
-    answer.unwrap_or_else(|error| Answer::Failed(wire_status(Side::Client, &error)))
-}
-
-fn decode_response(payload: &[u8]) -> Result<Response, WireError> {
-    let (head, message) = wire::split_call(payload)?;
-    let head = ResponseHead::decode(head)?;
-    // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
-    let body = Body::one(Bytes::copy_from_slice(message)).with_trailers(head.trailers);
-    Ok(Response {
-        metadata: head.metadata,
-        body,
-    })
 }
 
 /// Accepts the streams that the server opens. Each carries the response to a call on a lane that is too large for the lane.

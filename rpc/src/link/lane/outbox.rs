@@ -108,15 +108,10 @@ impl Outbox {
         !self.is_closed() && !self.is_retired()
     }
 
-    /// Takes `item` and queues the frame that `fill` writes from it, if the queue is below its limit.
+    /// Queues the frame that `fill` writes, if the queue is below its limit.
     ///
-    /// One frame may exceed the limit, but no frame is queued above it. `item` stays in place if no frame was queued.
-    pub(crate) fn try_put<T>(
-        &self,
-        wake: Wake,
-        item: &mut Option<T>,
-        fill: impl FnOnce(T, &mut BytesMut),
-    ) -> Put {
+    /// One frame may exceed the limit, but no frame is queued above it.
+    pub(crate) fn try_put(&self, wake: Wake, fill: impl FnOnce(&mut BytesMut)) -> Put {
         let mut queue = self.lock();
         if self.is_closed() {
             return Put::Closed;
@@ -124,9 +119,7 @@ impl Outbox {
         if queue.bytes.len() >= MAX_LANE_QUEUE_BYTES {
             return Put::Full;
         }
-        if let Some(item) = item.take() {
-            self.put_locked(&mut queue, wake, |out| fill(item, out));
-        }
+        self.put_locked(&mut queue, wake, fill);
         Put::Queued
     }
 

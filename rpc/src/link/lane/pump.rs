@@ -38,8 +38,9 @@ pub(crate) trait Frames: Send {
         true
     }
 
-    /// Handles one frame.
-    fn on_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), ReadError>;
+    /// Handles one frame. `payload` is a part of `buffer`.
+    fn on_frame(&mut self, header: Header, payload: &[u8], buffer: &Bytes)
+    -> Result<(), ReadError>;
 
     /// Called after a series of calls to [`on_frame`](Self::on_frame), before the pump writes or waits.
     fn on_pause(&mut self) {}
@@ -141,13 +142,13 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
             let frames = &mut self.frames;
             let small = self
                 .reader
-                .take_small(|header, payload| frames.on_frame(header, payload));
+                .take_small(|header, payload, buffer| frames.on_frame(header, payload, buffer));
             let frame = match small {
                 Ok(Some(result)) => Poll::Ready(result.map(Some)),
                 Err(error) => Poll::Ready(Err(error.into())),
                 Ok(None) => self.reader.poll_frame(cx).map(|frame| {
                     frame?
-                        .map(|(header, payload)| frames.on_frame(header, &payload))
+                        .map(|(header, payload)| frames.on_frame(header, &payload, &payload))
                         .transpose()
                 }),
             };

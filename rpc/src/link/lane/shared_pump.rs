@@ -255,7 +255,7 @@ mod tests {
     struct Nothing;
 
     impl Frames for Nothing {
-        fn on_frame(&mut self, _: Header, _: &[u8]) -> Result<(), ReadError> {
+        fn on_frame(&mut self, _: Header, _: &[u8], _: &Bytes) -> Result<(), ReadError> {
             Ok(())
         }
     }

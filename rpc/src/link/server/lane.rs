@@ -150,7 +150,7 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
         }
     }
 
-    fn on_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), ReadError> {
+    fn on_frame(&mut self, header: Header, payload: &[u8], _: &Bytes) -> Result<(), ReadError> {
         match (header.kind, header.codec) {
             (FrameType::Request, Some(codec)) => self.on_request(header, codec, payload)?,
             (FrameType::Error, _) => self.state.calls.cancel(header.id),

@@ -177,12 +177,13 @@ impl<R: RecvHalf> FrameReader<R> {
         }
     }
 
-    /// Passes the next frame to `read` without copying it, if the frame is completely in one chunk.
+    /// Passes the next frame to `read` without copying it, if the frame is completely in one chunk. The last argument of `read` is that
+    /// chunk.
     ///
     /// Returns `None` otherwise. The frame is then left for [`poll_frame`](Self::poll_frame).
     pub(crate) fn take_small<T>(
         &mut self,
-        read: impl FnOnce(Header, &[u8]) -> T,
+        read: impl FnOnce(Header, &[u8], &Bytes) -> T,
     ) -> Result<Option<T>, WireError> {
         if self.payload.is_some() || self.header.filled > 0 {
             return Ok(None);
@@ -200,7 +201,7 @@ impl<R: RecvHalf> FrameReader<R> {
         if header.kind == FrameType::StreamData || rest.len() < header.payload_bytes {
             return Ok(None);
         }
-        let read = read(header, &rest[..header.payload_bytes]);
+        let read = read(header, &rest[..header.payload_bytes], chunk);
         chunk.advance(HEADER_BYTES + header.payload_bytes);
         Ok(Some(read))
     }
