@@ -1,7 +1,15 @@
 //! The client's half of a call: converts a [`Request`] into an HTTP request, and an HTTP response into a [`Response`] or a status. It does
 //! not depend on how HTTP messages are transported.
 
-use std::{error::Error as StdError, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    error::Error as StdError,
+    future::poll_fn,
+    mem,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::{
@@ -15,6 +23,7 @@ use tokio::time::{self, Instant};
 use crate::{
     call::{Body, Compression, Method, Request, Response},
     codec::Codec,
+    dispatch::BoxFuture,
     metadata::Metadata,
     method::MAX_MESSAGE_BYTES,
     status::{Result, Status},
@@ -195,11 +204,29 @@ impl PendingCall {
     ///
     /// # Errors
     /// Returns the status of the call if the call has already failed.
-    pub(crate) async fn decode_response<B, G>(
+    pub(crate) fn decode_response<B, G>(
         self,
         response: http::Response<B>,
         guard: G,
-    ) -> Result<Response>
+    ) -> impl Future<Output = Result<Response>>
+    where
+        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn StdError + Send + Sync>>,
+        G: Send + Unpin + 'static,
+    {
+        // The head is read before this function returns, so that the future is small.
+        let mut rest = self.read_head(response, guard);
+        poll_fn(move |cx| match &mut rest {
+            Ok(Rest::One(one)) => one.poll(cx),
+            Ok(Rest::Page(status)) => status.as_mut().poll(cx).map(Err),
+            Ok(Rest::Nothing(response)) => {
+                Poll::Ready(Ok(mem::replace(response, Response::new(Body::empty()))))
+            }
+            Err(status) => Poll::Ready(Err(status.clone())),
+        })
+    }
+
+    fn read_head<B, G>(self, response: http::Response<B>, guard: G) -> Result<Rest<B, G>>
     where
         B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
@@ -208,16 +235,21 @@ impl PendingCall {
         let (parts, body) = response.into_parts();
         if let Some(end) = status::read(&parts.headers) {
             // The response consists of headers only ("Trailers-Only" in the gRPC specification).
-            return end
-                .map(|trailers| Response::new(Body::empty().with_trailers(trailers)))
-                .map_err(|status| self.path().ended_with(status));
+            let trailers = end.map_err(|status| self.path().ended_with(status))?;
+            return Ok(Rest::Nothing(Response::new(
+                Body::empty().with_trailers(trailers),
+            )));
         }
         if parts.status != StatusCode::OK {
-            let status = trailing_status(body).await;
-            return Err(status.map_or_else(
-                || status::of_http(parts.status),
-                |status| self.path().ended_with(status),
-            ));
+            let code = parts.status;
+            return Ok(Rest::Page(Box::pin(async move {
+                let status = trailing_status(body).await;
+                drop(guard);
+                status.map_or_else(
+                    || status::of_http(code),
+                    |status| self.path().ended_with(status),
+                )
+            })));
         }
         let encoding = self.check_head(&parts.headers)?;
         let metadata = headers::read(&parts.headers)
@@ -226,17 +258,19 @@ impl PendingCall {
             .method
             .descriptor()
             .is_some_and(|method| !method.shape.server_streams());
-        let inbound = Inbound::new(body, self.method, encoding, MAX_MESSAGE_BYTES)
-            .with_compression(self.compression);
+        let mut inbound = Inbound::new(body, self.method, encoding, MAX_MESSAGE_BYTES);
+        inbound.set_compression(self.compression);
         let mut responses = Responses::new(inbound, self.deadline, guard);
-        let body = if single {
-            let (message, trailers) = read_one(&mut responses).await?;
-            Body::one(message).with_trailers(trailers)
-        } else {
-            responses.inbound.may_stall();
-            Body::stream(responses)
-        };
-        Ok(Response { metadata, body })
+        if single {
+            return Ok(Rest::One(One {
+                responses,
+                metadata,
+                message: None,
+            }));
+        }
+        responses.inbound.may_stall();
+        let body = Body::stream(responses);
+        Ok(Rest::Nothing(Response { metadata, body }))
     }
 
     /// Returns the encoding of the messages in the response.
@@ -254,7 +288,7 @@ impl PendingCall {
                     .unwrap_or_default()
             )));
         }
-        match block.get(GRPC_ENCODING).map(HeaderValue::as_bytes) {
+        match headers::find(block, &GRPC_ENCODING).map(HeaderValue::as_bytes) {
             None | Some(b"identity") => Ok(None),
             Some(name) => match encoding::find(name, &self.options.accept) {
                 Some(encoding) => Ok(Some(encoding)),
@@ -294,23 +328,48 @@ const MAX_PAGE_BYTES: usize = 64 * 1024;
 /// Time limit for reading the body to find the trailers after it.
 const MAX_PAGE_TIME: Duration = Duration::from_secs(1);
 
-async fn read_one<B, G>(responses: &mut Responses<B, G>) -> Result<(Bytes, Metadata)>
+/// The part of a response that is read after its head, before the caller receives the response.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "the large variant is the common one"
+)]
+enum Rest<B, G> {
+    Nothing(Response),
+    One(One<B, G>),
+    /// The body of an HTTP error, which may be followed by a status.
+    Page(BoxFuture<'static, Status>),
+}
+
+/// Reads the response of a method that returns a single message.
+struct One<B, G> {
+    responses: Responses<B, G>,
+    metadata: Metadata,
+    message: Option<Bytes>,
+}
+
+impl<B, G> One<B, G>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    let wrong_number = |responses: &Responses<B, G>, got| {
-        Status::unimplemented(format!(
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response>> {
+        let got = loop {
+            match (ready!(self.responses.poll(cx))?, self.message.take()) {
+                (Next::Message(message), None) => self.message = Some(message),
+                (Next::End(trailers), Some(message)) => {
+                    return Poll::Ready(Ok(Response {
+                        metadata: mem::take(&mut self.metadata),
+                        body: Body::one(message).with_trailers(trailers),
+                    }));
+                }
+                (Next::End(_), None) => break "none",
+                (Next::Message(_), Some(_)) => break "more than one",
+            }
+        };
+        Poll::Ready(Err(Status::unimplemented(format!(
             "{} must return exactly one message, but {got} arrived",
-            responses.inbound.path()
-        ))
-    };
-    let Next::Message(message) = poll_fn(|cx| responses.poll(cx)).await? else {
-        return Err(wrong_number(responses, "none"));
-    };
-    match poll_fn(|cx| responses.poll(cx)).await? {
-        Next::End(trailers) => Ok((message, trailers)),
-        Next::Message(_) => Err(wrong_number(responses, "more than one")),
+            self.responses.inbound.path()
+        ))))
     }
 }
 

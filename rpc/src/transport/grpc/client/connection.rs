@@ -6,12 +6,13 @@ use std::{
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use h2::client::SendRequest;
+use futures_util::FutureExt;
+use h2::client::{ResponseFuture, SendRequest};
 use http::uri::Scheme;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -22,7 +23,7 @@ use tokio::{
 };
 
 use super::{
-    call::{MessageOptions, Origin, encode_request},
+    call::{MessageOptions, Origin, PendingCall, encode_request},
     oneway::Oneway,
 };
 use crate::{
@@ -163,50 +164,65 @@ impl GrpcConnection {
         }
     }
 
-    async fn call(&self, request: Request) -> Result<Response> {
-        let inner = &self.0;
-        let place = self
-            .place(WaitingCall {
-                method: &request.method,
-                priority: request.priority,
-                deadline: request.deadline,
-                recall: request.recall.as_ref(),
+    /// Makes a call. Each call allocates this future and copies it, so large values are not held across an `await`.
+    #[allow(
+        clippy::manual_async_fn,
+        reason = "an async fn would store the request twice"
+    )]
+    fn call(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        async move {
+            let inner = &self.0;
+            let place = self
+                .place(WaitingCall {
+                    method: &request.method,
+                    priority: request.priority,
+                    deadline: request.deadline,
+                    recall: request.recall.as_ref(),
+                })
+                .await?;
+            let traffic = inner.receive_buffer.traffic();
+            let written_before = traffic.written_bytes();
+            let (pending, mut response, mut pump) = self.send(request)?;
+            let response = poll_fn(|cx| {
+                pump.take_if(|pump| pump.poll(cx).is_ready());
+                Pin::new(&mut response).poll(cx)
             })
-            .await?;
+            .await
+            .map_err(|error| {
+                let sent = if traffic.is_unsent(&error, written_before) {
+                    Sent::No
+                } else {
+                    Sent::Maybe
+                };
+                status::of_error(traffic.explained(error), pending.path(), sent)
+            })?;
+            // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task.
+            let sending = pump.map(|pump| Sending::spawn(&inner.runtime, pump));
+            let response = response.map(|stream| RecvBody::response(stream, &inner.receive_buffer));
+            pending.decode_response(response, (sending, place)).await
+        }
+    }
+
+    /// Passes a request to `h2`. Returns a pump if messages remain to be sent.
+    fn send(&self, request: Request) -> Result<(PendingCall, ResponseFuture, Option<RequestPump>)> {
+        let inner = &self.0;
+        let is_stream = request.body.is_stream();
         let (request, pending) = encode_request(request, &inner.options, &inner.origin)?;
         let (head, body) = request.into_parts();
-        let head = http::Request::from_parts(head, ());
-        let traffic = inner.receive_buffer.traffic();
-        let written_before = traffic.written_bytes();
         // Each clone of the handle can hold one waiting call. This clone is new and holds none, so it is ready without a call of
         // `poll_ready`.
-        let (mut response, stream) = inner
+        let (response, stream) = inner
             .send
             .clone()
-            .send_request(head, false)
+            .send_request(http::Request::from_parts(head, ()), false)
             .map_err(|error| status::of_error(error, pending.path(), Sent::No))?;
-        let mut pump = Some(Pump::new(stream, body));
-        let response = poll_fn(|cx| {
-            if let Some(sending) = &mut pump
-                && sending.poll(cx).is_ready()
-            {
-                pump = None;
-            }
-            Pin::new(&mut response).poll(cx)
-        })
-        .await
-        .map_err(|error| {
-            let sent = if traffic.is_unsent(&error, written_before) {
-                Sent::No
-            } else {
-                Sent::Maybe
-            };
-            status::of_error(traffic.explained(error), pending.path(), sent)
-        })?;
-        // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task.
-        let sending = pump.map(|pump| Sending::spawn(&inner.runtime, pump));
-        let response = response.map(|stream| RecvBody::response(stream, &inner.receive_buffer));
-        pending.decode_response(response, (sending, place)).await
+        let mut pump = Pump::new(stream, body);
+        // A single small message is passed on at once. The caller polls a pump that has to wait again, with its own waker.
+        let is_sent = !is_stream
+            && pump
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_ready();
+        Ok((pending, response, (!is_sent).then(|| Box::new(pump))))
     }
 
     async fn call_oneway(&self, request: Request) -> Result<Response> {
@@ -289,12 +305,12 @@ const fn for_most_calls(max_calls: usize) -> usize {
 }
 
 impl Dispatch for GrpcConnection {
-    async fn dispatch(&self, request: Request) -> Result<Response> {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         if request.is_oneway() {
             // Boxed, since the future would otherwise have several times the size that a call with a response needs.
-            Box::pin(self.call_oneway(request)).await
+            Box::pin(self.call_oneway(request)).left_future()
         } else {
-            self.call(request).await
+            self.call(request).right_future()
         }
     }
 }
@@ -382,11 +398,14 @@ fn explained(error: Error, origin: &Origin) -> Error {
     format!("the response is not HTTP/2 ({error}); {hint}").into()
 }
 
+/// Sends the requests of a call. Boxed, since most calls have sent their only request before they wait.
+type RequestPump = Box<Pump<Outbound>>;
+
 /// Task that sends the remaining requests of a call. Dropping it stops the task, and `h2` resets the stream.
 struct Sending(AbortHandle);
 
 impl Sending {
-    fn spawn(runtime: &Handle, mut pump: Pump<Outbound>) -> Self {
+    fn spawn(runtime: &Handle, mut pump: RequestPump) -> Self {
         let sending = runtime.spawn(async move { poll_fn(|cx| pump.poll(cx)).await });
         Self(sending.abort_handle())
     }

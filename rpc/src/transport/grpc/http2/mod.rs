@@ -8,6 +8,7 @@ mod settings;
 mod stream;
 mod traffic;
 mod turn;
+mod wake_filter;
 mod windows;
 
 pub(super) use self::{
@@ -18,5 +19,6 @@ pub(super) use self::{
     stream::{MayStall, Pump, RecvBody},
     traffic::ClientSocket,
     turn::LastTurn,
+    wake_filter::WakeFilter,
     windows::Windows,
 };

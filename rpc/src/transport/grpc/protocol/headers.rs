@@ -43,6 +43,9 @@ static OWN: [HeaderName; 8] = [
     NOT_ACCEPTED,
 ];
 
+/// Common headers among those that [`Metadata`] reserves.
+static RESERVED: [HeaderName; 3] = [header::CONTENT_TYPE, header::TE, header::USER_AGENT];
+
 /// Base64 without padding, as the gRPC specification recommends for senders. Padding is accepted.
 pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
@@ -50,6 +53,14 @@ pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_encode_padding(false)
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
+
+/// Returns the first value of a header. For the few headers of a call, comparing the names is faster than hashing one.
+#[inline]
+pub(crate) fn find<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+    headers
+        .iter()
+        .find_map(|(key, value)| (key == name).then_some(value))
+}
 
 /// Reads the metadata in a header block. Headers that cannot be metadata are ignored, as the gRPC specification requires.
 ///
@@ -69,9 +80,7 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Metadata, MetadataError> {
     };
     for (name, value) in headers {
         // Nearly every call has these reserved headers, and `Metadata` would reject them only after they were copied.
-        if OWN.contains(name)
-            || [header::CONTENT_TYPE, header::TE, header::USER_AGENT].contains(name)
-        {
+        if RESERVED.contains(name) || OWN.contains(name) {
             continue;
         }
         let key = name.as_str();

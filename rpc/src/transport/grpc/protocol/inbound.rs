@@ -94,9 +94,8 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
     }
 
     /// Records for each message whether it was compressed.
-    pub(crate) fn with_compression(mut self, compression: Option<Arc<Compression>>) -> Self {
+    pub(crate) fn set_compression(&mut self, compression: Option<Arc<Compression>>) {
         self.compression = compression;
-        self
     }
 
     /// Tells the body that its reader may pause for any length of time. See [`MayStall`].
@@ -111,17 +110,16 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
 
     /// Charges incomplete requests to `account`, or to `reserve` if the account has no room. `single` is whether the body must contain
     /// exactly one message.
-    pub(crate) fn charged_to(
-        mut self,
+    pub(crate) fn charge_to(
+        &mut self,
         account: &Arc<Account>,
         reserve: Option<&Arc<Account>>,
         single: bool,
-    ) -> Self {
+    ) {
         self.side = Side::Server;
         self.charge = Some(Charge::new(Arc::clone(account)));
         self.reserve = reserve.cloned();
         self.single = single;
-        self
     }
 
     /// Returns the next message, or `None` at the end of the body.
@@ -576,7 +574,9 @@ mod tests {
                     ends: false,
                 };
                 let method = Method::Path("/a.B/C".into());
-                Inbound::new(body, method, encoding, 1000).charged_to(&account, None, single)
+                let mut inbound = Inbound::new(body, method, encoding, 1000);
+                inbound.charge_to(&account, None, single);
+                inbound
             };
             let mut first = sent(true);
             let message = first.poll_message(cx);

@@ -118,7 +118,7 @@ fn write_details(status: &Status, message: &str, block: &mut HeaderMap) {
 /// Returns the status with its metadata if the call has failed, and `INTERNAL` or `RESOURCE_EXHAUSTED` if the call has succeeded but its
 /// metadata cannot be read.
 pub(crate) fn read(block: &HeaderMap) -> Option<Result<Metadata>> {
-    let code = block.get(GRPC_STATUS)?;
+    let code = headers::find(block, &GRPC_STATUS)?;
     let code = std::str::from_utf8(code.as_bytes())
         .ok()
         .and_then(|text| text.parse().ok())

@@ -4,14 +4,14 @@
 use std::{
     error::Error as StdError,
     fmt,
-    future::poll_fn,
+    future::ready,
     panic::{AssertUnwindSafe, catch_unwind},
-    pin::pin,
     sync::Arc,
-    task::Poll,
+    task::{Context, Poll, Waker},
 };
 
 use bytes::Bytes;
+use futures_util::{FutureExt, future::lazy};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, StatusCode,
     header::{ACCEPT, ALLOW, CONTENT_TYPE},
@@ -22,10 +22,9 @@ use http_body::Body as HttpBody;
 use tokio::time::Instant;
 
 use crate::{
-    call::{Body, Extensions, Method, Peer, Request, Response, check_metadata},
+    call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
     codec::Codec,
     dispatch::Dispatch,
-    metadata::Metadata,
     method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
     quota::{Account, Quota},
     status::{Result, Status},
@@ -115,14 +114,41 @@ impl MessageOptions {
 /// Handles a request. Requests that are not gRPC receive an HTTP error, and all others a gRPC status.
 ///
 /// The memory of incomplete requests is charged to `accounts`, if the server has accounts for each client.
-pub(crate) async fn answer<D, B>(
-    dispatch: &D,
-    options: &MessageOptions,
+///
+/// The request is read before this function returns. The future is therefore small, and cheap to allocate and to move.
+pub(crate) fn answer<'a, D, B>(
+    dispatch: &'a D,
+    options: &'a MessageOptions,
     accounts: Option<&ClientAccounts>,
     peer: Peer,
     refusal: Option<Status>,
     request: http::Request<B>,
-) -> http::Response<Outbound>
+) -> impl Future<Output = http::Response<Outbound>> + use<'a, D, B>
+where
+    D: Dispatch,
+    B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+    B::Error: Into<Box<dyn StdError + Send + Sync>>,
+{
+    match read_call(dispatch, options, accounts, peer, refusal, request) {
+        Ok((request, reply)) => dispatched(dispatch, request)
+            .map(|answered| reply.with(answered))
+            .left_future(),
+        Err(response) => ready(response).map(|response| *response).right_future(),
+    }
+}
+
+/// Converts an HTTP request into a call.
+///
+/// # Errors
+/// Returns the response to a request that does not reach a handler.
+fn read_call<'a, D, B>(
+    dispatch: &D,
+    options: &'a MessageOptions,
+    accounts: Option<&ClientAccounts>,
+    peer: Peer,
+    refusal: Option<Status>,
+    request: http::Request<B>,
+) -> Result<(Request, Reply<'a>), Box<http::Response<Outbound>>>
 where
     D: Dispatch,
     B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
@@ -132,23 +158,22 @@ where
     match content_type(&parts) {
         ContentType::Grpc => {}
         ContentType::OtherCodec(name) => {
-            return refused(&Status::unimplemented(format!(
-                "the server accepts only protobuf messages, not {name:?}"
-            )));
+            let message = format!("the server accepts only protobuf messages, not {name:?}");
+            return Err(refused(&Status::unimplemented(message)).into());
         }
         ContentType::NotGrpc(status, name, value) => {
             let mut response = http::Response::new(Outbound::nothing());
             *response.status_mut() = status;
             response.headers_mut().insert(name, value);
-            return response;
+            return Err(response.into());
         }
     }
     if let Some(status) = refusal {
-        return refused(&status);
+        return Err(refused(&status).into());
     }
     let call = match Incoming::read(dispatch, options, &parts, peer) {
         Ok(call) => call,
-        Err(Refusal::Status(status)) => return refused(&status),
+        Err(Refusal::Status(status)) => return Err(refused(&status).into()),
         Err(Refusal::Encoding(status)) => {
             let mut response = refused(&status);
             let accepted = options
@@ -158,7 +183,7 @@ where
             response
                 .headers_mut()
                 .insert(GRPC_ACCEPT_ENCODING, accepted);
-            return response;
+            return Err(response.into());
         }
     };
     let Incoming {
@@ -166,42 +191,76 @@ where
         encoding,
         limit_bytes,
     } = call;
-    let responses = options.response_encoding(parts.headers.get(GRPC_ACCEPT_ENCODING));
-    // Responses to compressed requests confirm that the server accepts the encoding.
-    let accepted = encoding.and(options.accept_header.as_ref());
-    let compression = (encoding.is_some() || responses.is_some()).then(Arc::default);
-    request.compression.clone_from(&compression);
-    let (method, deadline) = (request.method.clone(), request.deadline);
-    let single = method
-        .descriptor()
-        .is_some_and(|method| !method.shape.client_streams());
+    let responses = options.response_encoding(headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING));
+    request.compression = (encoding.is_some() || responses.is_some()).then(Arc::default);
+    let reply = Reply {
+        method: request.method.clone(),
+        deadline: request.deadline,
+        encoding: responses,
+        compression: request.compression.clone(),
+        accepted: encoding.and(options.accept_header.as_ref()),
+    };
+    let method = request.method.descriptor();
+    let single = method.is_some_and(|method| !method.shape.client_streams());
     let account = accounts.map_or(&options.account, |accounts| &accounts.inbound_bytes);
-    let reserve = accounts.filter(|_| is_critical(method.descriptor()));
+    let reserve = accounts.filter(|_| is_critical(method));
     let reserve = reserve.map(|accounts| &accounts.critical_inbound_bytes);
-    let inbound = Inbound::new(body, method.clone(), encoding, limit_bytes)
-        .charged_to(account, reserve, single)
-        .with_compression(compression.clone());
-    let answered = match read_body(inbound, single).await {
-        Ok(body) => {
-            request.body = body;
-            dispatched(dispatch, request).await
+    let mut inbound = Inbound::new(body, request.method.clone(), encoding, limit_bytes);
+    inbound.charge_to(account, reserve, single);
+    inbound.set_compression(request.compression.clone());
+    // A single request that has arrived completely becomes a message. Otherwise the handler waits for the requests, subject to the call's
+    // deadline. The handler polls them itself, so no waker is needed here.
+    let cx = &mut Context::from_waker(Waker::noop());
+    request.body = match single.then(|| inbound.poll_whole(cx)) {
+        Some(Poll::Ready(Ok(message))) => Body::one(message),
+        Some(Poll::Ready(Err(broken))) => {
+            let status = Requests::<B>::status(inbound.path(), broken);
+            return Err(reply.with(Err(status)).into());
         }
-        Err(status) => Err(status),
-    };
-    let mut response = match answered {
-        Ok(Response { metadata, body }) => {
-            let body = Outbound::new(body, method, responses, Side::Server)
-                .with_deadline(deadline)
-                .with_compression(compression);
-            respond(body, &metadata, responses)
+        Some(Poll::Pending) | None => {
+            inbound.may_stall();
+            Body::stream(Requests(inbound))
         }
-        Err(status) => refused(&status),
     };
-    if let Some(accepted) = accepted {
-        let block = response.headers_mut();
-        block.insert(GRPC_ACCEPT_ENCODING, accepted.clone());
+    Ok((request, reply))
+}
+
+/// The properties of a call that its response depends on.
+struct Reply<'a> {
+    method: Method,
+    deadline: Option<Instant>,
+    encoding: Option<Encoding>,
+    compression: Option<Arc<Compression>>,
+    /// Encodings that the server accepts. Responses to compressed requests confirm them.
+    accepted: Option<&'a HeaderValue>,
+}
+
+impl Reply<'_> {
+    fn with(self, answered: Result<Response>) -> http::Response<Outbound> {
+        let mut block = HeaderMap::new();
+        block.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
+        let body = match answered {
+            Ok(Response { metadata, body }) => {
+                if let Some(encoding) = self.encoding {
+                    block.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
+                }
+                headers::write(&metadata, &mut block);
+                Outbound::new(body, self.method, self.encoding, Side::Server)
+                    .with_deadline(self.deadline)
+                    .with_compression(self.compression)
+            }
+            Err(status) => {
+                status::write(&status, &mut block);
+                Outbound::nothing()
+            }
+        };
+        if let Some(accepted) = self.accepted {
+            block.insert(GRPC_ACCEPT_ENCODING, accepted.clone());
+        }
+        let mut response = http::Response::new(body);
+        *response.headers_mut() = block;
+        response
     }
-    response
 }
 
 /// Returns whether the server declares a method as critical. The priority in a client's headers does not count.
@@ -218,56 +277,24 @@ pub(crate) fn refused(status: &Status) -> http::Response<Outbound> {
     response
 }
 
-fn respond(
-    body: Outbound,
-    metadata: &Metadata,
-    encoding: Option<Encoding>,
-) -> http::Response<Outbound> {
-    let mut response = http::Response::new(body);
-    let block = response.headers_mut();
-    block.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
-    if let Some(encoding) = encoding {
-        block.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
-    }
-    headers::write(metadata, block);
-    response
-}
-
 /// Calls the handler. A panic in the handler ends only this call.
-pub(super) async fn dispatched<D: Dispatch>(dispatch: &D, request: Request) -> Result<Response> {
-    let panicked = || Status::unknown("the server panicked while it handled the call");
-    let call = catch_unwind(AssertUnwindSafe(|| dispatch.dispatch(request)));
-    let mut call = pin!(call.map_err(|_| panicked())?);
-    let response = poll_fn(|cx| {
-        catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx)))
-            .unwrap_or_else(|_| Poll::Ready(Err(panicked())))
-    })
-    .await?;
-    if metadata_fits(&response.metadata) {
-        Ok(response)
-    } else {
-        Err(Status::internal(
+pub(super) fn dispatched<D: Dispatch>(
+    dispatch: &D,
+    request: Request,
+) -> impl Future<Output = Result<Response>> {
+    let call = match catch_unwind(AssertUnwindSafe(|| dispatch.dispatch(request))) {
+        Ok(call) => AssertUnwindSafe(call).catch_unwind().left_future(),
+        Err(panic) => lazy(|_| Err(panic)).right_future(),
+    };
+    call.map(|answered| match answered {
+        Ok(Ok(response)) if !metadata_fits(&response.metadata) => Err(Status::internal(
             "the handler set more initial metadata than a response can carry",
-        ))
-    }
-}
-
-/// Returns the requests of a call. A single request that has arrived completely becomes a message, and everything else a stream.
-async fn read_body<B>(mut inbound: Inbound<B>, single: bool) -> Result<Body>
-where
-    B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
-    B::Error: Into<Box<dyn StdError + Send + Sync>>,
-{
-    if single {
-        // Polls only once. If the request has not arrived yet, the handler waits for it, subject to the call's deadline.
-        match poll_fn(|cx| Poll::Ready(inbound.poll_whole(cx))).await {
-            Poll::Ready(Ok(message)) => return Ok(Body::one(message)),
-            Poll::Ready(Err(broken)) => return Err(Requests::<B>::status(inbound.path(), broken)),
-            Poll::Pending => {}
-        }
-    }
-    inbound.may_stall();
-    Ok(Body::stream(Requests(inbound)))
+        )),
+        Ok(answered) => answered,
+        Err(_) => Err(Status::unknown(
+            "the server panicked while it handled the call",
+        )),
+    })
 }
 
 /// A call with the information from its headers.
@@ -301,10 +328,11 @@ impl Incoming {
         let known = dispatch.resolve(path);
         let method = known.map_or_else(|| Method::Path(path.into()), Method::Known);
         let deadline = deadline(&parts.headers, &method)?;
-        let encoding = match parts.headers.get(GRPC_ENCODING).map(HeaderValue::as_bytes) {
-            None | Some(b"identity") => None,
-            Some(name) => Some(encoding::find(name, &options.accept).ok_or_else(|| {
-                Refusal::Encoding(
+        let encoding =
+            match headers::find(&parts.headers, &GRPC_ENCODING).map(HeaderValue::as_bytes) {
+                None | Some(b"identity") => None,
+                Some(name) => Some(encoding::find(name, &options.accept).ok_or_else(|| {
+                    Refusal::Encoding(
                     Status::unimplemented(format!(
                         "{}: the server does not accept the encoding {:?}; accepted encodings: {}",
                         method.path(),
@@ -313,14 +341,12 @@ impl Incoming {
                     ))
                     .with_not_accepted(),
                 )
-            })?),
-        };
+                })?),
+            };
         let metadata =
             headers::read(&parts.headers).map_err(|unreadable| unreadable.status(method.path()))?;
         check_metadata(&metadata, method.path(), "request")?;
-        let priority = parts
-            .headers
-            .get(PRIORITY)
+        let priority = headers::find(&parts.headers, &PRIORITY)
             .and_then(|value| priority(value.as_bytes()))
             .or_else(|| known.map(|known| known.priority))
             .unwrap_or_default();
@@ -354,8 +380,8 @@ impl Incoming {
 ///
 /// # Errors
 /// Returns `INTERNAL` if the timeout is malformed, and `DEADLINE_EXCEEDED` if it is zero.
-pub(crate) fn deadline(headers: &HeaderMap, method: &Method) -> Result<Option<Instant>> {
-    let Some(value) = headers.get(GRPC_TIMEOUT) else {
+pub(crate) fn deadline(block: &HeaderMap, method: &Method) -> Result<Option<Instant>> {
+    let Some(value) = headers::find(block, &GRPC_TIMEOUT) else {
         return Ok(None);
     };
     let timeout = timeout::parse(value.as_bytes()).map_err(|timeout::Malformed| {

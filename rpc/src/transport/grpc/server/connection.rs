@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http_body::{Body as HttpBody, Frame};
 use tokio::{
     sync::Notify,
@@ -26,7 +27,7 @@ use super::web::{self, WebBody};
 use super::{
     call::{answer, refused},
     shutdown::ConnectionShutdown,
-    state::ServerState,
+    state::{ServerState, TonicService},
     tonic_service::{self, TonicServiceBody},
 };
 use crate::{
@@ -141,7 +142,44 @@ impl ConnectionContext {
     }
 
     /// Responds to a request, which may use gRPC, gRPC-Web or the Connect protocol.
-    pub(crate) async fn answer<B>(
+    pub(crate) fn answer<B>(
+        &self,
+        refusal: Option<Status>,
+        request: http::Request<B>,
+    ) -> impl Future<Output = http::Response<ResponseBody>>
+    where
+        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        if self.may_be_web(&request) || self.tonic_service(&request).is_some() {
+            // Boxed, so that the futures of all other calls stay small.
+            Box::pin(self.answer_any(refusal, request)).left_future()
+        } else {
+            self.answer_by_router(refusal, request).right_future()
+        }
+    }
+
+    /// Returns whether a request may use gRPC-Web or the Connect protocol.
+    #[cfg(feature = "grpc-web")]
+    fn may_be_web<B>(&self, request: &http::Request<B>) -> bool {
+        self.shared.web.is_some() && web::may_be_meant(request)
+    }
+
+    #[cfg(not(feature = "grpc-web"))]
+    fn may_be_web<B>(&self, _: &http::Request<B>) -> bool {
+        false
+    }
+
+    fn tonic_service<B>(&self, request: &http::Request<B>) -> Option<&dyn TonicService> {
+        let services = &self.shared.tonic_services;
+        if services.is_empty() {
+            return None;
+        }
+        let name = request.uri().path().split('/').nth(1).unwrap_or_default();
+        services.get(name).map(|service| &**service)
+    }
+
+    async fn answer_any<B>(
         &self,
         refusal: Option<Status>,
         request: http::Request<B>,
@@ -175,8 +213,7 @@ impl ConnectionContext {
                             }
                             refusal.unwrap_or_else(grace_period_over)
                         };
-                        // Boxed, so that the futures of gRPC calls stay small.
-                        let response = Box::pin(server.answer(request, refused)).await;
+                        let response = server.answer(request, refused).await;
                         return response.map(|body| ResponseBody::Connect(Box::new(body)));
                     }
                     self.answer_grpc(refusal, request).await
@@ -203,41 +240,38 @@ impl ConnectionContext {
         B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let Self {
-            shared,
-            peer,
-            accounts,
-            ..
-        } = self;
-        let name = request.uri().path().split('/').nth(1).unwrap_or_default();
-        if !shared.tonic_services.is_empty()
-            && let Some(service) = shared.tonic_services.get(name)
-        {
-            return match refusal {
-                Some(status) => refused(&status).map(ResponseBody::Router),
-                None => {
-                    let mut request = request.map(|mut body| {
-                        body.may_stall();
-                        TonicBody::new(body)
-                    });
-                    request.extensions_mut().insert(peer.clone());
-                    match tonic_service::call(&**service, request).await {
-                        Ok(response) => response.map(ResponseBody::Tonic),
-                        Err(status) => refused(&status).map(ResponseBody::Router),
-                    }
-                }
-            };
+        let Some(service) = self.tonic_service(&request) else {
+            return self.answer_by_router(refusal, request).await;
+        };
+        if let Some(status) = refusal {
+            return refused(&status).map(ResponseBody::Router);
         }
-        answer(
-            &shared.router,
-            &shared.options,
-            Some(accounts),
-            peer.clone(),
-            refusal,
-            request,
-        )
-        .await
-        .map(ResponseBody::Router)
+        let mut request = request.map(|mut body| {
+            body.may_stall();
+            TonicBody::new(body)
+        });
+        request.extensions_mut().insert(self.peer.clone());
+        match tonic_service::call(service, request).await {
+            Ok(response) => response.map(ResponseBody::Tonic),
+            Err(status) => refused(&status).map(ResponseBody::Router),
+        }
+    }
+
+    fn answer_by_router<B>(
+        &self,
+        refusal: Option<Status>,
+        request: http::Request<B>,
+    ) -> impl Future<Output = http::Response<ResponseBody>>
+    where
+        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let ServerState {
+            router, options, ..
+        } = &*self.shared;
+        let (accounts, peer) = (Some(&*self.accounts), self.peer.clone());
+        answer(router, options, accounts, peer, refusal, request)
+            .map(|response| response.map(ResponseBody::Router))
     }
 }
 

@@ -39,8 +39,8 @@ use crate::{
         admission::farewell,
         config::GrpcConfig,
         http2::{
-            Gather, KeepAliveMonitor, LastTurn, Metered, Pump, ReceiveBuffer, RecvBody, Windows,
-            server_builder,
+            Gather, KeepAliveMonitor, LastTurn, Metered, Pump, ReceiveBuffer, RecvBody, WakeFilter,
+            Windows, server_builder,
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
     },
@@ -123,11 +123,13 @@ where
     let mut closes_idle = false;
     let mut windows = Windows::server(shared.config.max_calls_per_connection);
     let mut turn = LastTurn::default();
+    let wakes = WakeFilter::new();
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
+            let cx = &mut wakes.context(cx);
             let accepted = h2.poll_accept(cx);
             receive_buffer.buffer_pending();
             let set = |window_bytes| h2.set_initial_window_size(window_bytes).is_ok();
@@ -158,12 +160,7 @@ where
                             .traffic()
                             .is_newest(respond.stream_id().as_u32());
                         let request = request.map(|stream| RecvBody::new(stream, receive_buffer));
-                        // Boxed here, since moving the future is expensive.
-                        batch.push_back(Box::pin(serve_call(
-                            Arc::clone(&connection),
-                            request,
-                            respond,
-                        )));
+                        batch.push_back((request, respond));
                         if is_newest {
                             break;
                         }
@@ -177,53 +174,58 @@ where
             Poll::Ready(Some(Ok(())))
         });
         tokio::select! {
-            accepted = accepted => match accepted {
-                Some(Ok(())) => start_batch(&mut batch, &connection, &mut shutdown).await,
-                Some(Err(error)) => {
-                    broke(&connection, &error);
-                    return true;
-                }
-                None => return true,
-            },
-            () = KeepAliveMonitor::lost(&mut keep_alive) => {
-                tracing::debug!(peer = %connection.peer, "a peer did not answer in time");
-                return false;
-            }
-            () = &mut demoted, if !is_demoted => {
-                is_demoted = true;
-                shutdown.begin();
-            }
-            step = shutdown.next() => match step {
-                Step::Drain => {
-                    drains.store(true, Ordering::Relaxed);
-                    if connection.is_unknown() {
-                        receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
-                    }
-                    h2.graceful_shutdown();
-                }
-                Step::CloseIdle => closes_idle = true,
-                Step::Abort => {
-                    closes_idle = true;
-                    connection.abort();
-                }
-                Step::Close => {
-                    h2.abrupt_shutdown(Reason::NO_ERROR);
-                    let closed = poll_fn(|cx| h2.poll_closed(cx));
-                    return timeout(LINGER, closed).await.is_ok();
-                }
-            }
+                    accepted = accepted => match accepted {
+                        Some(Ok(())) => {
+        // The next iteration polls `h2`, at the latest after its turn.
+        wakes.pause();
+        start_batch(&mut batch, &connection, &mut shutdown).await;
         }
+                        Some(Err(error)) => {
+                            broke(&connection, &error);
+                            return true;
+                        }
+                        None => return true,
+                    },
+                    () = KeepAliveMonitor::lost(&mut keep_alive) => {
+                        tracing::debug!(peer = %connection.peer, "a peer did not answer in time");
+                        return false;
+                    }
+                    () = &mut demoted, if !is_demoted => {
+                        is_demoted = true;
+                        shutdown.begin();
+                    }
+                    step = shutdown.next() => match step {
+                        Step::Drain => {
+                            drains.store(true, Ordering::Relaxed);
+                            if connection.is_unknown() {
+                                receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
+                            }
+                            h2.graceful_shutdown();
+                        }
+                        Step::CloseIdle => closes_idle = true,
+                        Step::Abort => {
+                            closes_idle = true;
+                            connection.abort();
+                        }
+                        Step::Close => {
+                            h2.abrupt_shutdown(Reason::NO_ERROR);
+                            let closed = poll_fn(|cx| h2.poll_closed(cx));
+                            return timeout(LINGER, closed).await.is_ok();
+                        }
+                    }
+                }
     }
 }
 
 /// Starts calls until their responses should be written.
 async fn start_batch(
-    batch: &mut VecDeque<Pin<Box<impl Future<Output = ()> + Send + 'static>>>,
-    connection: &ConnectionContext,
+    batch: &mut VecDeque<(http::Request<RecvBody>, SendResponse<Chunk>)>,
+    connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
 ) {
     let (begun, accounts) = (std::time::Instant::now(), &connection.accounts);
-    while let Some(call) = batch.pop_front() {
+    while let Some((request, respond)) = batch.pop_front() {
+        let call = Box::pin(serve_call(Arc::clone(connection), request, respond));
         if let Some(until) = shutdown.on_call() {
             tokio::spawn(async move {
                 sleep_until(until).await;
@@ -286,36 +288,49 @@ async fn serve_call(
     }
     // The place is held until the response was sent.
     let (call, refusal) = InFlight::begin(&connection, request.uri().path());
-    let answered = {
+    let mut sending = {
         let mut answer = pin!(connection.answer(refusal, request));
         let mut abort = pin!(connection.aborted());
         poll_fn(|cx| {
             if let Poll::Ready(response) = answer.as_mut().poll(cx) {
-                return Poll::Ready(Some(response));
+                return Poll::Ready(send_head(&mut respond, response, &call));
             }
             // Returning drops the handler.
             if respond.poll_reset(cx).is_ready() {
                 return Poll::Ready(None);
             }
-            abort
-                .as_mut()
-                .poll(cx)
-                .map(|()| Some(refused(&grace_period_over()).map(ResponseBody::Router)))
+            ready!(abort.as_mut().poll(cx));
+            let response = refused(&grace_period_over()).map(ResponseBody::Router);
+            Poll::Ready(send_head(&mut respond, response, &call))
         })
         .await
     };
-    let Some(response) = answered else {
-        return;
-    };
+    if let Some((pump, deadline)) = &mut sending {
+        send(&connection, pump, *deadline, &call).await;
+    }
+}
+
+/// Sends the head of a response. Returns the pump and the deadline of the body, if a body follows.
+fn send_head(
+    respond: &mut SendResponse<Chunk>,
+    response: http::Response<ResponseBody>,
+    call: &Arc<InFlight>,
+) -> Option<(Pump<Recorded>, Option<Instant>)> {
     let (head, body) = response.into_parts();
-    let head = http::Response::from_parts(head, ());
     let ends = body.is_end_stream();
-    match respond.send_response(head, ends) {
-        Ok(stream) if !ends => send(&connection, stream, body, call).await,
-        Ok(_) => {}
+    match respond.send_response(http::Response::from_parts(head, ()), ends) {
+        Ok(_) if ends => None,
+        Ok(stream) => {
+            let deadline = body.deadline();
+            Some((
+                Pump::new(stream, Recorded::new(body, Arc::clone(call))),
+                deadline,
+            ))
+        }
         Err(error) => {
             tracing::debug!(%error, "a response cannot be sent");
             respond.send_reset(Reason::INTERNAL_ERROR);
+            None
         }
     }
 }
@@ -326,14 +341,12 @@ async fn serve_call(
 /// The stream is also reset if the client does not read and the server has no memory left for unread responses.
 async fn send(
     connection: &ConnectionContext,
-    stream: h2::SendStream<Chunk>,
-    body: ResponseBody,
-    call: Arc<InFlight>,
+    pump: &mut Pump<Recorded>,
+    deadline: Option<Instant>,
+    call: &Arc<InFlight>,
 ) {
-    let deadline = body.deadline();
     let mut late: Option<Pin<Box<Sleep>>> = None;
     let mut is_late = false;
-    let mut pump = Pump::new(stream, Recorded::new(body, Arc::clone(&call)));
     let mut is_passed = false;
     let mut unread = None;
     let mut abort = pin!(connection.aborted());
@@ -349,7 +362,7 @@ async fn send(
             }
             if unread.is_none() && (is_passed || pump.is_blocked()) {
                 connection.has_large_response.store(true, Ordering::Relaxed);
-                unread = Some(Box::pin(unread_over_limit(Arc::downgrade(&call))));
+                unread = Some(Box::pin(unread_over_limit(Arc::downgrade(call))));
             }
             if let Some(unread) = &mut unread
                 && let Poll::Ready(limit) = unread.as_mut().poll(cx)
@@ -387,4 +400,63 @@ async fn send(
         }
     })
     .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        collections::HashMap,
+        sync::atomic::AtomicUsize,
+        task::{Wake, Waker},
+    };
+
+    use bytes::Bytes;
+    use tokio::io::duplex;
+
+    use super::*;
+    use crate::{
+        Code, Dispatch, Router,
+        call::{Body, Request},
+        transport::grpc::{GrpcConnector, server::call::MessageOptions},
+    };
+
+    /// Counts the wake-ups of a task.
+    struct Counted(Waker, Arc<AtomicUsize>);
+
+    impl Wake for Counted {
+        fn wake(self: Arc<Self>) {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            self.0.wake_by_ref();
+        }
+    }
+
+    #[tokio::test]
+    async fn calls_that_are_answered_at_once_do_not_make_the_task_wake_itself() {
+        const CALLS: usize = 50;
+        let (here, there) = duplex(1 << 16);
+        let own_wakes = Arc::new(AtomicUsize::new(0));
+        let mut server = Box::pin(async move {
+            let (options, config) = (MessageOptions::default(), GrpcConfig::default());
+            let state = ServerState::new(Router::new(), options, HashMap::new(), config);
+            let opened = open(&config, there).await.unwrap();
+            serve(&Arc::new(state), opened, Peer::Unknown).await;
+        });
+        let (wakes, counted) = (Arc::new(AtomicUsize::new(0)), Arc::clone(&own_wakes));
+        tokio::spawn(poll_fn(move |cx| {
+            let waker = Arc::new(Counted(cx.waker().clone(), Arc::clone(&wakes))).into();
+            wakes.store(0, Ordering::Relaxed);
+            let polled = server.as_mut().poll(&mut Context::from_waker(&waker));
+            counted.fetch_add(wakes.load(Ordering::Relaxed), Ordering::Relaxed);
+            polled
+        }));
+        let client = GrpcConnector::new().dial_over(here).await.unwrap();
+        for _ in 0..CALLS {
+            let request = Request::by_path("/a.B/C", Body::one(Bytes::new()));
+            let status = client.dispatch(request).await.unwrap_err();
+            assert_eq!(status.code(), Code::Unimplemented);
+        }
+        // Opening the connection takes a few.
+        let own_wakes = own_wakes.load(Ordering::Relaxed);
+        assert!(own_wakes < CALLS / 5, "{own_wakes}");
+    }
 }

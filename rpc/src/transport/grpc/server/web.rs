@@ -182,6 +182,11 @@ where
     Incoming::Web(WebCall { text, page }, request)
 }
 
+/// Returns `false` for requests that are certainly plain gRPC.
+pub(crate) fn may_be_meant<B>(request: &Request<B>) -> bool {
+    request.method() != Method::POST || !headers::is_grpc(request.headers().get(CONTENT_TYPE))
+}
+
 /// Joins cookie headers, which browsers may split over HTTP/2 ([RFC 9113, section
 /// 8.2.3](https://www.rfc-editor.org/rfc/rfc9113#section-8.2.3)).
 fn join_cookies(block: &mut HeaderMap) {

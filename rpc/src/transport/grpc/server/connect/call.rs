@@ -150,11 +150,8 @@ impl Server<'_> {
         let reserve = is_critical(known).then_some(&self.accounts.critical_inbound_bytes);
         let is_single = known.is_some_and(|method| !method.shape.client_streams());
         let mut inbound =
-            Inbound::new(body, request.method.clone(), encoding, factor * limit_bytes).charged_to(
-                &self.accounts.inbound_bytes,
-                reserve,
-                is_single,
-            );
+            Inbound::new(body, request.method.clone(), encoding, factor * limit_bytes);
+        inbound.charge_to(&self.accounts.inbound_bytes, reserve, is_single);
         inbound.may_stall();
         request.body = Body::stream(Messages {
             inbound,
