@@ -9,7 +9,7 @@ use std::{
     net::SocketAddr,
     pin::{Pin, pin},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -110,17 +110,24 @@ fn poll_calls(
     connection: &mut Connection<Socket, Bytes>,
     cx: &mut Context<'_>,
 ) -> Poll<Result<(), h2::Error>> {
+    // `h2` wakes the task that polled it last for each response. A task that is woken while it runs would wake another worker thread.
+    let quiet = &mut Context::from_waker(Waker::noop());
     for _ in 0..CALLS_PER_WRITE {
-        let Some((request, respond)) = ready!(connection.poll_accept(cx)).transpose()? else {
+        let mut accepted = connection.poll_accept(quiet);
+        if accepted.is_pending() {
+            accepted = connection.poll_accept(cx);
+        }
+        let Some((request, respond)) = ready!(accepted).transpose()? else {
             return Poll::Ready(Ok(()));
         };
         let mut call = Box::pin(answer(request.into_body(), respond));
-        if call.as_mut().poll(cx).is_pending() {
+        if call.as_mut().poll(quiet).is_pending() {
             tokio::spawn(call);
         }
     }
-    cx.waker().wake_by_ref();
-    Poll::Pending
+    // Queues the last response, and continues after the other tasks.
+    let _ = connection.poll_closed(quiet)?;
+    pin!(yield_now()).poll(cx).map(Ok)
 }
 
 async fn answer(mut body: RecvStream, mut respond: SendResponse<Bytes>) -> Outcome<()> {

@@ -26,10 +26,6 @@ const SCRATCH_BYTES: usize = 8 * 1024;
 /// Maximum size of a message for which the buffer is reused, in bytes.
 pub(super) const SMALL_BYTES: usize = SCRATCH_BYTES / 4;
 
-/// Maximum size of an opaque payload that is copied rather than shared, in bytes. Sharing allocates a counter, or writes to a counter that
-/// other threads use too.
-const COPIED_BYTES: usize = 256;
-
 thread_local! {
     static SCRATCH: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
@@ -144,9 +140,7 @@ impl<T: 'static> Coding<T> {
 }
 
 fn encode<M: Message>(message: &M, codec: Codec, limit_bytes: usize, path: &str) -> Result<Bytes> {
-    if let Some(encoded) = message.encoded(codec)
-        && encoded.len() > COPIED_BYTES
-    {
+    if let Some(encoded) = message.encoded(codec) {
         check_content(encoded.len(), limit_bytes, path)?;
         return Ok(encoded.clone());
     }
@@ -329,16 +323,6 @@ mod tests {
         let small = encode(&Bytes::from_static(b"x"), Codec::Protobuf, 10, "/a/B").unwrap();
         assert_eq!(small[..], [0x0a, 1, b'x']);
         assert!(SCRATCH.take().capacity() > 0, "it is kept for the next one");
-    }
-
-    #[test]
-    fn only_small_opaque_payloads_are_copied() {
-        for (bytes, is_shared) in [(COPIED_BYTES, false), (COPIED_BYTES + 1, true)] {
-            let message = Bytes::from(vec![7; bytes]);
-            let encoded = encode(&message, Codec::Postcard, bytes, "/a/B").unwrap();
-            assert_eq!(encoded, message);
-            assert_eq!(encoded.as_ptr() == message.as_ptr(), is_shared);
-        }
     }
 
     #[test]

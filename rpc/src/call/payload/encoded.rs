@@ -102,7 +102,7 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
         }
         if mem::take(&mut self.was_full) {
             // The stream is probably still ready. A buffer that grows in steps would copy the batch once more.
-            self.batch.reserve(FULL_BYTES + SMALL_BYTES);
+            self.batch.reserve(BATCH_BYTES);
         }
         // A large message, or the reason why an item could not be encoded.
         let mut unbatched = None;

@@ -22,7 +22,8 @@ use crate::{call::Codec, status::Status, wire::RequestId};
 /// Answer to a call on a lane. `R` reads the frames of a stream.
 #[derive(Debug)]
 pub(crate) enum Answer<R> {
-    /// Codec and payload of a Response frame from the lane. The payload keeps the received packets in memory until the caller decodes it.
+    /// Codec and payload of a Response frame from the lane. Until the caller decodes the payload, it keeps the buffer of the packets that
+    /// arrived with it in memory. That buffer is about as large as the largest response on a lane.
     Response(Option<Codec>, Bytes),
     /// Response that is too large for a lane and arrives on its own stream. Contains the rest of the stream and the payload of the first
     /// frame. The reader is boxed because all other variants are small, and answers are moved twice.

@@ -181,8 +181,12 @@ impl GrpcConnection {
                 })
                 .await?;
             let traffic = inner.receive_buffer.traffic();
-            let written_before = traffic.written_bytes();
-            let (pending, mut response, mut pump) = self.send(request)?;
+            let Started {
+                pending,
+                mut response,
+                mut pump,
+                written_before,
+            } = self.start(request)?;
             let response = poll_fn(|cx| {
                 pump.take_if(|pump| pump.poll(cx).is_ready());
                 Pin::new(&mut response).poll(cx)
@@ -203,12 +207,13 @@ impl GrpcConnection {
         }
     }
 
-    /// Passes a request to `h2`. Returns a pump if messages remain to be sent.
-    fn send(&self, request: Request) -> Result<(PendingCall, ResponseFuture, Option<RequestPump>)> {
+    /// Passes a request to `h2`.
+    fn start(&self, request: Request) -> Result<Started> {
         let inner = &self.0;
         let is_stream = request.body.is_stream();
         let (request, pending) = encode_request(request, &inner.options, &inner.origin)?;
         let (head, body) = request.into_parts();
+        let written_before = inner.receive_buffer.traffic().written_bytes();
         // Each clone of the handle can hold one waiting call. This clone is new and holds none, so it is ready without a call of
         // `poll_ready`.
         let (response, stream) = inner
@@ -217,12 +222,17 @@ impl GrpcConnection {
             .send_request(http::Request::from_parts(head, ()), false)
             .map_err(|error| status::of_error(error, pending.path(), Sent::No))?;
         let mut pump = Pump::new(stream, body);
-        // A single small message is passed on at once. The caller polls a pump that has to wait again, with its own waker.
+        // A single small message is passed on at once. If the pump must wait, the caller polls it again with its own waker.
         let is_sent = !is_stream
             && pump
                 .poll(&mut Context::from_waker(Waker::noop()))
                 .is_ready();
-        Ok((pending, response, (!is_sent).then(|| Box::new(pump))))
+        Ok(Started {
+            pending,
+            response,
+            pump: (!is_sent).then(|| Box::new(pump)),
+            written_before,
+        })
     }
 
     async fn call_oneway(&self, request: Request) -> Result<Response> {
@@ -283,6 +293,16 @@ impl GrpcConnection {
         ))
         .with_not_accepted()
     }
+}
+
+/// A call whose request was passed to `h2`.
+struct Started {
+    pending: PendingCall,
+    response: ResponseFuture,
+    /// Sends the remaining messages. Boxed, since most calls have none.
+    pump: Option<Box<Pump<Outbound>>>,
+    /// Bytes that the connection had written before the request.
+    written_before: usize,
 }
 
 /// The parts of a request that matter while it waits for a place. The request itself cannot be borrowed across an `await`, since its body
@@ -398,14 +418,11 @@ fn explained(error: Error, origin: &Origin) -> Error {
     format!("the response is not HTTP/2 ({error}); {hint}").into()
 }
 
-/// Sends the requests of a call. Boxed, since most calls have sent their only request before they wait.
-type RequestPump = Box<Pump<Outbound>>;
-
 /// Task that sends the remaining requests of a call. Dropping it stops the task, and `h2` resets the stream.
 struct Sending(AbortHandle);
 
 impl Sending {
-    fn spawn(runtime: &Handle, mut pump: RequestPump) -> Self {
+    fn spawn(runtime: &Handle, mut pump: Box<Pump<Outbound>>) -> Self {
         let sending = runtime.spawn(async move { poll_fn(|cx| pump.poll(cx)).await });
         Self(sending.abort_handle())
     }

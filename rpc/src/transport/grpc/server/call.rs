@@ -328,11 +328,11 @@ impl Incoming {
         let known = dispatch.resolve(path);
         let method = known.map_or_else(|| Method::Path(path.into()), Method::Known);
         let deadline = deadline(&parts.headers, &method)?;
-        let encoding =
-            match headers::find(&parts.headers, &GRPC_ENCODING).map(HeaderValue::as_bytes) {
-                None | Some(b"identity") => None,
-                Some(name) => Some(encoding::find(name, &options.accept).ok_or_else(|| {
-                    Refusal::Encoding(
+        let encoding = headers::find(&parts.headers, &GRPC_ENCODING);
+        let encoding = match encoding.map(HeaderValue::as_bytes) {
+            None | Some(b"identity") => None,
+            Some(name) => Some(encoding::find(name, &options.accept).ok_or_else(|| {
+                Refusal::Encoding(
                     Status::unimplemented(format!(
                         "{}: the server does not accept the encoding {:?}; accepted encodings: {}",
                         method.path(),
@@ -341,8 +341,8 @@ impl Incoming {
                     ))
                     .with_not_accepted(),
                 )
-                })?),
-            };
+            })?),
+        };
         let metadata =
             headers::read(&parts.headers).map_err(|unreadable| unreadable.status(method.path()))?;
         check_metadata(&metadata, method.path(), "request")?;

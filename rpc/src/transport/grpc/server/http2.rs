@@ -174,46 +174,46 @@ where
             Poll::Ready(Some(Ok(())))
         });
         tokio::select! {
-                    accepted = accepted => match accepted {
-                        Some(Ok(())) => {
-        // The next iteration polls `h2`, at the latest after its turn.
-        wakes.pause();
-        start_batch(&mut batch, &connection, &mut shutdown).await;
-        }
-                        Some(Err(error)) => {
-                            broke(&connection, &error);
-                            return true;
-                        }
-                        None => return true,
-                    },
-                    () = KeepAliveMonitor::lost(&mut keep_alive) => {
-                        tracing::debug!(peer = %connection.peer, "a peer did not answer in time");
-                        return false;
-                    }
-                    () = &mut demoted, if !is_demoted => {
-                        is_demoted = true;
-                        shutdown.begin();
-                    }
-                    step = shutdown.next() => match step {
-                        Step::Drain => {
-                            drains.store(true, Ordering::Relaxed);
-                            if connection.is_unknown() {
-                                receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
-                            }
-                            h2.graceful_shutdown();
-                        }
-                        Step::CloseIdle => closes_idle = true,
-                        Step::Abort => {
-                            closes_idle = true;
-                            connection.abort();
-                        }
-                        Step::Close => {
-                            h2.abrupt_shutdown(Reason::NO_ERROR);
-                            let closed = poll_fn(|cx| h2.poll_closed(cx));
-                            return timeout(LINGER, closed).await.is_ok();
-                        }
-                    }
+            accepted = accepted => match accepted {
+                Some(Ok(())) => {
+                    // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
+                    wakes.pause();
+                    start_batch(&mut batch, &connection, &mut shutdown).await;
                 }
+                Some(Err(error)) => {
+                    broke(&connection, &error);
+                    return true;
+                }
+                None => return true,
+            },
+            () = KeepAliveMonitor::lost(&mut keep_alive) => {
+                tracing::debug!(peer = %connection.peer, "a peer did not answer in time");
+                return false;
+            }
+            () = &mut demoted, if !is_demoted => {
+                is_demoted = true;
+                shutdown.begin();
+            }
+            step = shutdown.next() => match step {
+                Step::Drain => {
+                    drains.store(true, Ordering::Relaxed);
+                    if connection.is_unknown() {
+                        receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
+                    }
+                    h2.graceful_shutdown();
+                }
+                Step::CloseIdle => closes_idle = true,
+                Step::Abort => {
+                    closes_idle = true;
+                    connection.abort();
+                }
+                Step::Close => {
+                    h2.abrupt_shutdown(Reason::NO_ERROR);
+                    let closed = poll_fn(|cx| h2.poll_closed(cx));
+                    return timeout(LINGER, closed).await.is_ok();
+                }
+            }
+        }
     }
 }
 
@@ -288,6 +288,7 @@ async fn serve_call(
     }
     // The place is held until the response was sent.
     let (call, refusal) = InFlight::begin(&connection, request.uri().path());
+    let mut is_aborted = false;
     let mut sending = {
         let mut answer = pin!(connection.answer(refusal, request));
         let mut abort = pin!(connection.aborted());
@@ -295,16 +296,20 @@ async fn serve_call(
             if let Poll::Ready(response) = answer.as_mut().poll(cx) {
                 return Poll::Ready(send_head(&mut respond, response, &call));
             }
-            // Returning drops the handler.
-            if respond.poll_reset(cx).is_ready() {
-                return Poll::Ready(None);
+            if respond.poll_reset(cx).is_pending() {
+                ready!(abort.as_mut().poll(cx));
+                is_aborted = true;
             }
-            ready!(abort.as_mut().poll(cx));
-            let response = refused(&grace_period_over()).map(ResponseBody::Router);
-            Poll::Ready(send_head(&mut respond, response, &call))
+            // Returning drops the handler.
+            Poll::Ready(None)
         })
         .await
     };
+    if is_aborted {
+        // Sent after the handler was dropped, so that a retry cannot overtake the clean-up of the handler.
+        let response = refused(&grace_period_over()).map(ResponseBody::Router);
+        sending = send_head(&mut respond, response, &call);
+    }
     if let Some((pump, deadline)) = &mut sending {
         send(&connection, pump, *deadline, &call).await;
     }
