@@ -25,11 +25,16 @@ const GONE_AFTER: u32 = 4;
 /// Number of checks for new packets per step after the network of this side has changed.
 const CHECKS_AFTER_CHANGE: u32 = 8;
 
+/// Time after a change of this side's network in which this side may be unable to send, even if it receives packets.
+///
+/// If the new network has no default route, iroh 1.4 sends from the old address for up to six seconds (`PendingNetworkChangeNotify`).
+const SETTLE_TIME: Duration = Duration::from_secs(7);
+
 /// Resolves to the length of the silence when the peer is lost.
 ///
 /// A peer is lost when the link reports that the peer has exited, or when the peer has been silent for both `at_least` and
-/// [`Link::max_silence`] on an unchanged network. `on_step` is called after each step. It must send something that the peer acknowledges
-/// if [`Silence::needs_probe`] is true.
+/// [`Link::max_silence`] while this side [is not roaming](Silence::is_roaming). `on_step` is called after each step. It must send something
+/// that the peer acknowledges if [`Silence::needs_probe`] is true.
 pub(super) async fn silent<L: Link>(
     link: &L,
     at_least: Duration,
@@ -55,8 +60,14 @@ pub(super) async fn silent<L: Link>(
             }
         }
         // If timers are late in this process, so is the task that receives packets.
-        let is_late = began.elapsed() > STEP + STEP / 2;
-        silence.step(link.packets().received, link.network_changes(), is_late);
+        let now = Instant::now();
+        let is_late = now - began > STEP + STEP / 2;
+        silence.step(
+            link.packets().received,
+            link.network_changes(),
+            is_late,
+            now,
+        );
         on_step(&silence);
         if !silence.needs_probe() {
             continue;
@@ -64,7 +75,7 @@ pub(super) async fn silent<L: Link>(
         let silent = STEP * silence.steps;
         // The limit can depend on the current address of the peer, so it is read again in each step.
         let allowed = link.max_silence().unwrap_or(Duration::MAX).max(at_least);
-        if silent >= allowed && !silence.has_network_changed()
+        if silent >= allowed && !silence.is_roaming()
             || silence.steps >= GONE_AFTER && link.is_gone().await
         {
             return silent;
@@ -83,6 +94,8 @@ pub(super) struct Silence {
     changes: u64,
     /// Number of network changes of this side that certainly precede the last received packet.
     changes_before_packet: u64,
+    /// End of the [`SETTLE_TIME`] of the last network change, until that time has passed.
+    settles_at: Option<Instant>,
     has_returned: bool,
 }
 
@@ -93,12 +106,13 @@ impl Silence {
             steps: 0,
             changes,
             changes_before_packet: changes,
+            settles_at: None,
             has_returned: false,
         }
     }
 
     /// Records a step. A step that took too long (`is_late`) does not count as silent.
-    fn step(&mut self, received: u64, changes: u64, is_late: bool) {
+    fn step(&mut self, received: u64, changes: u64, is_late: bool, now: Instant) {
         if received == self.received {
             self.steps += u32::from(!is_late);
             self.has_returned = false;
@@ -109,7 +123,11 @@ impl Silence {
             // A change that is first seen in this step may have happened after the packet, so it must not be included here.
             self.changes_before_packet = self.changes;
         }
-        self.changes = changes;
+        if changes != self.changes {
+            self.changes = changes;
+            self.settles_at = Some(now + SETTLE_TIME);
+        }
+        self.settles_at.take_if(|at| *at <= now);
     }
 
     /// Returns whether this side must send a packet that the peer acknowledges.
@@ -122,10 +140,15 @@ impl Silence {
         self.has_returned
     }
 
-    /// Returns whether the network of this side may have changed since the last received packet.
+    /// Returns whether a change of this side's network may still prevent the exchange of packets, in either direction.
     ///
-    /// In that case silence is no evidence that the peer has failed.
-    pub(super) fn has_network_changed(&self) -> bool {
+    /// In that case a missing answer is no evidence that the peer has failed.
+    pub(super) fn is_roaming(&self) -> bool {
+        self.has_network_changed() || self.settles_at.is_some()
+    }
+
+    /// Returns whether the network of this side may have changed since the last received packet.
+    fn has_network_changed(&self) -> bool {
         self.changes != self.changes_before_packet
     }
 }
@@ -140,7 +163,7 @@ mod tests {
     fn after(steps: &[(u64, u64)]) -> (u32, bool, bool) {
         let mut silence = Silence::new(10, 1);
         for (received, changes) in steps {
-            silence.step(*received, *changes, false);
+            silence.step(*received, *changes, false, Instant::now());
         }
         (
             silence.steps,
@@ -157,9 +180,25 @@ mod tests {
         // The network may have changed after the last packet of the same step.
         assert_eq!(after(&[(11, 1), (12, 2), (12, 2)]), (1, true, false));
         let mut silence = Silence::new(10, 1);
-        silence.step(10, 1, true);
+        silence.step(10, 1, true, Instant::now());
         assert_eq!(silence.steps, 0, "this process was busy");
         // A packet arrived over the new network.
         assert_eq!(after(&[(11, 2), (12, 2), (12, 2)]), (1, false, false));
+    }
+
+    #[test]
+    fn received_packets_end_roaming_only_when_the_network_has_settled() {
+        let (mut silence, changed_at) = (Silence::new(10, 1), Instant::now());
+        silence.step(11, 1, false, changed_at - STEP);
+        assert!(!silence.is_roaming());
+        for step in 0..12 {
+            let since = STEP * step;
+            silence.step(12 + u64::from(step), 2, false, changed_at + since);
+            assert_eq!(silence.is_roaming(), since < SETTLE_TIME, "{since:?}");
+        }
+        // Without a packet, roaming does not end.
+        silence.step(23, 3, false, changed_at + 2 * SETTLE_TIME);
+        silence.step(23, 3, false, changed_at + 4 * SETTLE_TIME);
+        assert!(silence.is_roaming());
     }
 }

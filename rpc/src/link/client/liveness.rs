@@ -14,9 +14,9 @@ use crate::{link::ping::ping_number, wire::RequestId};
 
 /// Settings for detecting a server that has failed.
 ///
-/// A change of the client's own network suspends the detection. A device that moves from Wi-Fi to a cellular network receives nothing for
-/// some seconds, although the server is alive. Over iroh the connection then lasts for as long as QUIC's idle timeout allows
-/// (`transport::iroh::ROAMING_TIMEOUT`).
+/// A change of the client's own network suspends the detection for 7 seconds, and until a packet arrives. A device that moves from Wi-Fi
+/// to a cellular network cannot send or receive for some seconds, although the server is alive. Over iroh the connection then lasts for as
+/// long as QUIC's idle timeout allows (`transport::iroh::ROAMING_TIMEOUT`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessConfig {
     /// Interval of the pings while calls wait for the server.
@@ -47,8 +47,8 @@ pub(super) struct Liveness {
     last_ping: AtomicU64,
     /// Number of the last Ping that was answered.
     last_pong: watch::Sender<u64>,
-    /// Whether the network of this side has changed since the last packet from the server.
-    has_network_changed: AtomicBool,
+    /// Whether a change of this side's network may still prevent the exchange of packets.
+    is_roaming: AtomicBool,
     round_trip: Mutex<Option<Duration>>,
 }
 
@@ -60,7 +60,7 @@ impl Liveness {
             on_call: Notify::new(),
             last_ping: AtomicU64::new(0),
             last_pong: watch::Sender::new(0),
-            has_network_changed: AtomicBool::new(false),
+            is_roaming: AtomicBool::new(false),
             round_trip: Mutex::new(None),
         }
     }
@@ -114,14 +114,13 @@ impl Liveness {
         self.last_pong.subscribe()
     }
 
-    pub(super) fn set_network_changed(&self, has_changed: bool) {
-        self.has_network_changed
-            .store(has_changed, Ordering::Relaxed);
+    pub(super) fn set_roaming(&self, is_roaming: bool) {
+        self.is_roaming.store(is_roaming, Ordering::Relaxed);
     }
 
-    /// Returns whether the network of this side has changed since the last packet from the server.
-    pub(super) fn has_network_changed(&self) -> bool {
-        self.has_network_changed.load(Ordering::Relaxed)
+    /// Returns whether a change of this side's network may still prevent the exchange of packets.
+    pub(super) fn is_roaming(&self) -> bool {
+        self.is_roaming.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_round_trip(&self, round_trip: Duration) {

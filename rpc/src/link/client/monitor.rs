@@ -80,9 +80,7 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
     let timeout = state.liveness.config.timeout;
     let silent = silence::silent(&state.link, timeout, |silence| {
-        state
-            .liveness
-            .set_network_changed(silence.has_network_changed());
+        state.liveness.set_roaming(silence.is_roaming());
         if silence.has_returned() {
             lanes.replace();
         }
@@ -159,10 +157,10 @@ async fn wait_for_pong<L: Link>(
             return None;
         }
         waited += max_wait;
-        let has_network_changed = state.liveness.has_network_changed();
+        let is_roaming = state.liveness.is_roaming();
         // If timers are late, this process is overloaded and may not have read the Pong.
         let is_overloaded = began.elapsed() > max_wait + OVERLOAD_DELAY;
-        if state.link.acknowledged() == acknowledged && !has_network_changed && !is_overloaded {
+        if state.link.acknowledged() == acknowledged && !is_roaming && !is_overloaded {
             break;
         }
     }
