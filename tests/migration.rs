@@ -56,10 +56,16 @@ fn over_grpc(running: &Running) -> PooledChannel<GrpcConnector> {
 }
 
 async fn dual(running: &Running, migration: Migration) -> Dual {
+    // No side fails in these tests, so a busy machine must not make one look dead.
+    let config = DualConfig {
+        silence: Duration::from_secs(30),
+        probe_timeout: Duration::from_secs(30),
+        ..DualConfig::default()
+    };
     DualChannel::with_config(
         over_iroh(running).await,
         over_grpc(running),
-        DualConfig::default(),
+        config,
         migration,
     )
 }

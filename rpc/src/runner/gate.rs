@@ -2,7 +2,7 @@
 
 use std::{future::ready, sync::Arc};
 
-use super::{Carry, Migration, Transport};
+use super::{Migration, Transport};
 use crate::{
     call::{Codec, Request, Response},
     dispatch::{BoxFuture, Dispatch, Layer},
@@ -14,6 +14,9 @@ use crate::{
 
 /// Metadata key of a redirect. The value is the [`Transport::name`] of the transport that carries the service.
 pub(super) const CARRIED_BY: &str = "blixard-carried-by";
+
+/// Metadata key of a redirect. The value is the number of changes of the server's [`Migration`]. Release 0.1.0 does not send it.
+const REVISION: &str = "blixard-migration-revision";
 
 /// Server layer that enforces a [`Migration`] on one transport.
 ///
@@ -65,7 +68,7 @@ impl Gate {
         if carry.on(self.transport) || self.is_denied(request) {
             return Ok(());
         }
-        Err(self.refusal(method, carry))
+        self.redirect(method)
     }
 
     /// Returns whether a layer behind this gate denies the call.
@@ -74,21 +77,29 @@ impl Gate {
         router.is_some_and(|router| !router.permits(&request.peer, request.method.path()))
     }
 
+    /// Returns the redirect for a call, unless the service has just moved to this transport.
     #[cold]
-    fn refusal(&self, method: &MethodDescriptor, carry: Carry) -> Status {
+    fn redirect(&self, method: &MethodDescriptor) -> Result<()> {
+        let (carry, revision) = self.migration.with_revision(method.service().name);
+        if carry.on(self.transport) {
+            return Ok(());
+        }
         let carrier = self.transport.other();
         debug_assert!(carry.on(carrier), "each service is carried by something");
         let mut metadata = Metadata::new();
-        metadata
-            .append(CARRIED_BY, carrier.name())
-            .expect("the names are text");
-        Status::unavailable(format!(
+        for (key, value) in [
+            (CARRIED_BY, carrier.name()),
+            (REVISION, &revision.to_string()),
+        ] {
+            metadata.append(key, value).expect("the values are text");
+        }
+        Err(Status::unavailable(format!(
             "{} is not carried by {} any more: call it over {carrier}",
             method.service().name,
             self.transport
         ))
         .with_metadata(metadata)
-        .with_not_accepted()
+        .with_not_accepted())
     }
 }
 
@@ -100,6 +111,12 @@ pub(super) fn carried_by(status: &Status) -> Option<Transport> {
     }
     // Most statuses have no metadata, so that this lookup is cheap.
     Transport::from_name(status.metadata().get(CARRIED_BY)?)
+}
+
+/// Returns the revision of the strategy that caused a redirect.
+pub(super) fn revision(status: &Status) -> Option<u64> {
+    carried_by(status)?;
+    status.metadata().get(REVISION)?.parse().ok()
 }
 
 impl Layer for Gate {

@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicU8, Ordering},
+        atomic::{AtomicU8, AtomicU64, Ordering},
     },
 };
 
@@ -171,6 +171,8 @@ struct Inner {
     /// The value of `strategy`, which calls read without a lock.
     current: ArcSwap<MigrationStrategy>,
     strategy: watch::Sender<Arc<MigrationStrategy>>,
+    /// Number of changes. It is read and written under the lock of `strategy`.
+    revision: AtomicU64,
 }
 
 /// Set if not all services have the same transports.
@@ -185,6 +187,7 @@ impl Migration {
             summary: AtomicU8::new(summarize(&strategy)),
             current: ArcSwap::new(Arc::clone(&strategy)),
             strategy: watch::Sender::new(strategy),
+            revision: AtomicU64::new(0),
         }))
     }
 
@@ -196,6 +199,7 @@ impl Migration {
             *current = Arc::new(strategy);
             self.0.current.store(Arc::clone(current));
             self.0.summary.store(summarize(current), Ordering::Release);
+            self.0.revision.fetch_add(1, Ordering::Relaxed);
         });
     }
 
@@ -228,6 +232,15 @@ impl Migration {
             return self.0.current.load().of(service());
         }
         Carry::ALL[usize::from(summary)]
+    }
+
+    /// Returns the current transports of a service, and the revision of the strategy that they belong to. Takes a lock.
+    pub(super) fn with_revision(&self, service: &str) -> (Carry, u64) {
+        let strategy = self.0.strategy.borrow();
+        (
+            strategy.of(service),
+            self.0.revision.load(Ordering::Relaxed),
+        )
     }
 }
 

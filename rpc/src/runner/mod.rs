@@ -66,7 +66,7 @@
 //! | Has sent more of its request stream than is kept ([`MAX_KEPT_BYTES`]) | does not continue |
 //! | Has received its first response | stays on its side; an error of the response stream ends it |
 //!
-//! A call is sent at most twice.
+//! A call is sent at most twice, unless its service moves again between two attempts.
 
 #[cfg(feature = "config")]
 mod config;

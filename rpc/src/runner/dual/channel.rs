@@ -19,9 +19,15 @@ use crate::{
     dispatch::{Channel, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
     retry::Pushback,
-    runner::{Carry, Migration, MigrationStrategy, Prefer, Transport, gate::carried_by},
+    runner::{
+        Carry, Migration, MigrationStrategy, Prefer, Transport,
+        gate::{carried_by, revision},
+    },
     status::{Result, Status},
 };
+
+/// Maximum number of attempts of a call whose service keeps moving.
+const MAX_ATTEMPTS: u32 = 8;
 
 /// One channel over two transports. Calls use the preferred transport, and the other one while the preferred transport is away.
 ///
@@ -29,14 +35,14 @@ use crate::{
 ///
 /// A call continues over the other side only if this is safe: if it is certain that the first side did not process the call, or if the
 /// method is idempotent. A request stream is then sent again from its beginning, for which up to [`MAX_KEPT_BYTES`] of it are kept. Any
-/// other call that is lost ends with `UNAVAILABLE`. A call is sent at most twice, and its deadline applies to both attempts together.
+/// other call that is lost ends with `UNAVAILABLE`. The deadline of a call applies to all its attempts together.
 ///
-/// The channel follows a service that a server has moved; see [`MigrationStrategy`].
+/// The channel follows a service that a server has moved; see [`MigrationStrategy`]. A call is sent at most twice, unless the server moves
+/// the service again between two attempts. The call then follows the service, in up to eight attempts.
 ///
 /// Calls are encoded so that both sides can carry them: in postcard if both sides support it, and in protobuf otherwise.
 ///
 /// While the channel is in use, it sends gRPC health checks to both sides, without credentials. Clones share the same channel.
-/// channel.
 ///
 /// [`MAX_KEPT_BYTES`]: super::MAX_KEPT_BYTES
 ///
@@ -132,12 +138,12 @@ impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
             Attempt::Ended(Err(status)) => {
                 if shared.may_fail_over(&route, kept.head(), &status) {
                     // Boxed, so that successful calls do not pay for the size of this future.
-                    Box::pin(shared.fail_over(route.first, kept, Some(status))).await
+                    Box::pin(shared.fail_over(route.first, kept, Some(status), 1)).await
                 } else {
                     Err(status)
                 }
             }
-            Attempt::GivenUp => Box::pin(shared.fail_over(route.first, kept, None)).await,
+            Attempt::GivenUp => Box::pin(shared.fail_over(route.first, kept, None, 1)).await,
         }
     }
 
@@ -247,12 +253,13 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
     }
 
     /// Sends a call again that the first side has not completed. `failed` is the status of the first attempt, or `None` if the side went
-    /// silent.
+    /// silent. `attempts` is the number of attempts so far.
     async fn fail_over(
         &self,
         first: Transport,
         kept: Kept,
         failed: Option<Status>,
+        attempts: u32,
     ) -> Result<Response> {
         // If the first side has answered and the other side is away, the call is sent to the first side again.
         let was_accepted = failed.as_ref().is_some_and(Status::was_accepted);
@@ -271,7 +278,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
             }
             sleep(delay).await;
         }
-        let Some(request) = kept.again() else {
+        let Some(mut request) = kept.again() else {
             return Err(failed.unwrap_or_else(|| {
                 Status::unavailable(format!("{path}: {first} no longer answers, and the request stream is too long to be sent again over {other}"))
             }));
@@ -279,11 +286,27 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
         self.counts[first.index()].moved();
         tracing::debug!(path, from = first.name(), to = other.name(), reason = ?failed, "a call continues over the other transport");
         let epoch = self.epoch();
+        // The service may move to the first side while a redirected call is on its way to the other side.
+        let first_revision = failed.as_ref().and_then(revision);
+        let may_return = first_revision.is_some() && attempts + 1 < MAX_ATTEMPTS;
+        let kept = may_return.then(|| Kept::of(&mut request, &self.kept_bytes));
         let second = match self.attempt(other, request, None).await {
-            Attempt::Ended(Ok(response)) => return Ok(response),
+            Attempt::Ended(Ok(response)) => {
+                if let Some(kept) = kept {
+                    kept.stop();
+                }
+                return Ok(response);
+            }
             Attempt::Ended(Err(second)) => second,
             Attempt::GivenUp => unreachable!("only an attempt with `given_up` is given up"),
         };
+        if let Some(kept) = kept
+            && carried_by(&second) == Some(first)
+            && revision(&second) > first_revision
+        {
+            self.redirected(&kept.head().method, first);
+            return Box::pin(self.fail_over(other, kept, Some(second), attempts + 1)).await;
+        }
         if second.code() == Code::Unavailable && carried_by(&second).is_none() {
             if second.was_accepted() {
                 self.suspect(other);

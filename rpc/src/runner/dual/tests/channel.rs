@@ -26,6 +26,9 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// A method of each shape.
+const SHAPES: [usize; 4] = [UNARY, COUNT, JOIN, CHAT];
+
 /// Behaviour of a side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
@@ -174,31 +177,25 @@ impl Bed {
 
     /// Makes one call of each shape, and returns their status codes.
     async fn all_shapes(&self) -> [Code; 4] {
-        let code = |result: Result<()>| result.map_or_else(|status| status.code(), |()| Code::Ok);
-        let unary = async {
-            assert_eq!(self.client.ask(UNARY, "hello").await?, "hello");
-            Ok(())
-        };
-        let count = async {
-            assert_eq!(self.client.count("3").await?.collect().await?.len(), 3);
-            Ok(())
-        };
-        let join = async {
-            let joined = self.client.join(words(&["a", "b", "c"])).await?;
-            assert_eq!(joined, "a b c");
-            Ok(())
-        };
-        let chat = async {
-            let said = self.client.chat(words(&["a", "b", "c"])).await?;
-            assert_eq!(said.collect().await?.len(), 3);
-            Ok(())
-        };
-        [
-            code(unary.await),
-            code(count.await),
-            code(join.await),
-            code(chat.await),
-        ]
+        let mut codes = [Code::Ok; 4];
+        for (shape, code) in SHAPES.into_iter().zip(&mut codes) {
+            if let Err(status) = self.call(shape).await {
+                *code = status.code();
+            }
+        }
+        codes
+    }
+
+    /// Makes a call with one of the [`SHAPES`], and checks its response.
+    async fn call(&self, shape: usize) -> Result<()> {
+        let (client, words) = (&self.client, words(&["a", "b", "c"]));
+        match shape {
+            COUNT => assert_eq!(client.count("3").await?.collect().await?.len(), 3),
+            JOIN => assert_eq!(client.join(words).await?, "a b c"),
+            CHAT => assert_eq!(client.chat(words).await?.collect().await?.len(), 3),
+            _ => assert_eq!(client.ask(shape, "hello").await?, "hello"),
+        }
+        Ok(())
     }
 }
 
@@ -516,6 +513,54 @@ async fn a_strategy_that_client_and_server_share_moves_a_service_at_once() {
         assert_eq!(bed.calls(), expected, "{carry:?}");
     }
     assert_eq!(bed.begun(), (8, 8));
+}
+
+/// Returns a channel that prefers iroh, and the migration of a server that has just moved to gRPC.
+///
+/// A call takes 10 ms to reach the server.
+async fn bed_with_slow_redirects() -> (Bed, Migration) {
+    let server = Migration::default();
+    let bed = bed_with(DualConfig::default(), Migration::default(), gated(&server));
+    bed.works().await;
+    bed.iroh.is(Way::Open(10));
+    bed.grpc.is(Way::Open(10));
+    server.set(MigrationStrategy::new(Carry::Grpc));
+    (bed, server)
+}
+
+/// Moves the service `count` times, each time while a redirected call is on its way.
+async fn move_between_attempts(server: &Migration, count: usize) {
+    sleep(Duration::from_millis(5)).await;
+    for carry in [Carry::Iroh, Carry::Grpc].into_iter().cycle().take(count) {
+        sleep(Duration::from_millis(10)).await;
+        server.set(MigrationStrategy::new(carry));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redirected_call_follows_a_service_that_moves_again() {
+    for shape in SHAPES {
+        for moves in 0..=6 {
+            let (bed, server) = bed_with_slow_redirects().await;
+            let call = bed.call(shape);
+            let (answer, ()) = tokio::join!(call, move_between_attempts(&server, moves));
+            answer.unwrap_or_else(|status| panic!("{shape} after {moves} moves: {status}"));
+            let (iroh, grpc) = bed.calls();
+            assert_eq!(iroh + grpc, 1 + 2 + moves, "{shape}");
+            assert_eq!(bed.begun().0 + bed.begun().1, 2, "{shape}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_does_not_follow_a_service_forever() {
+    let (bed, server) = bed_with_slow_redirects().await;
+    let call = bed.call(UNARY);
+    let (answer, ()) = tokio::join!(call, move_between_attempts(&server, 20));
+    let status = answer.unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable, "{status}");
+    assert!(!status.was_accepted());
+    assert_eq!(bed.calls(), (1 + 4, 4));
 }
 
 #[tokio::test(start_paused = true)]
