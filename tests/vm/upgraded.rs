@@ -135,6 +135,17 @@ async fn an_adopted_machine_keeps_the_hardware_of_its_process() {
     }
     let node = released_node(QEMU.as_ref()).await;
     let vm = node.vms.get("machine-1".into()).await.unwrap().vm;
+    // At its start, the daemon ends all processes of stopped machines. It works on snapshots only after that search.
+    let delete = || {
+        node.vms
+            .delete_snapshot(vm.name.clone(), "before".into(), Change::default())
+    };
+    soon(async {
+        while delete().await.is_err() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
     // This process has the options of the first release. It holds the lock, so the daemon ends before it starts a process of its own.
     let qemu = std::sync::Arc::clone(node.host.hypervisor());
     let id = MachineId {
