@@ -3,7 +3,8 @@
 //! `path lane 64 20000` makes 20000 calls over a lane with 64 calls in flight. Both ends run on one thread and communicate over pipes in
 //! memory. The count is the same in every run with the same binary and arguments, so the difference between two runs of different length
 //! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `grpc` makes
-//! calls over HTTP/2, and `items` counts the items of streams instead of calls. `.ci/instructions` compares all results with `counts.txt`.
+//! calls over HTTP/2, and `items` counts the items of streams instead of calls. `.ci/instructions` compares the costs of calls and
+//! frames with `counts.txt`.
 
 mod frames;
 mod pipe;

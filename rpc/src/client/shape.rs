@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     call::{
-        Batch, Body, CallError, Codec, Coding, Encoded, Expiry, Extensions, Method, Peer, Request,
-        Response, Side, Streaming,
+        Batch, Body, CallError, Codec, Coding, Encoded, Expiry, Method, Request, Response, Side,
+        Streaming,
     },
     dispatch::Dispatch,
     metadata::Metadata,
@@ -380,17 +380,11 @@ impl Outgoing<'_> {
         // Built in one expression, because moving a request after it was changed is expensive.
         let (method, options) = (self.method, self.options);
         Request {
-            method: Method::Known(method),
-            codec,
             metadata: options.map_or_else(Metadata::new, CallOptions::request_metadata),
             deadline: self.deadline,
             priority: options.map_or(method.priority, |options| options.priority_of(method)),
-            peer: Peer::Memory,
-            body,
-            recall: None,
-            has_own_deadline: false,
             compression: options.and_then(CallOptions::compression),
-            extensions: Extensions::new(),
+            ..Request::new(method, codec, body)
         }
     }
 

@@ -212,20 +212,16 @@ impl<'a, L: Link> Call<'a, L> {
         if put == Put::Queued {
             // Frees the memory of the request while the call waits.
             self.request = None;
-        }
-        let mut listens = false;
-        if put == Put::Queued
-            && let Some(pump) = &mut pump
-        {
-            pump.poll();
-            // A call that begins after this check finds this call in the table. It wakes the lane's task, which then reads again.
-            listens = state.calls.is_alone();
-            if listens {
-                pump.listen(cx);
+            if let Some(pump) = &mut pump {
+                pump.poll();
+                // A call that begins after this check finds this call in the table. It wakes the lane's task, which then reads again.
+                call.listens = state.calls.is_alone();
+                if call.listens {
+                    pump.listen(cx);
+                }
             }
         }
         drop(pump);
-        call.listens = listens;
         match put {
             Put::Queued if is_oneway => {
                 call.forget();

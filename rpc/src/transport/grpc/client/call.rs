@@ -3,7 +3,7 @@
 
 use std::{
     error::Error as StdError,
-    future::poll_fn,
+    future::{poll_fn, ready},
     mem,
     pin::Pin,
     sync::Arc,
@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::{
     HeaderMap, HeaderValue, Method as HttpMethod, StatusCode, Uri,
     header::{CONTENT_TYPE, TE},
@@ -215,15 +216,13 @@ impl PendingCall {
         G: Send + Unpin + 'static,
     {
         // The head is read before this function returns, so that the future is small.
-        let mut rest = self.read_head(response, guard);
-        poll_fn(move |cx| match &mut rest {
-            Ok(Rest::One(one)) => one.poll(cx),
-            Ok(Rest::Page(status)) => status.as_mut().poll(cx).map(Err),
-            Ok(Rest::Nothing(response)) => {
-                Poll::Ready(Ok(mem::replace(response, Response::new(Body::empty()))))
-            }
-            Err(status) => Poll::Ready(Err(status.clone())),
-        })
+        let ended = match self.read_head(response, guard) {
+            Ok(Rest::One(mut one)) => return poll_fn(move |cx| one.poll(cx)).left_future(),
+            Ok(Rest::Page(status)) => status.map(Err).left_future(),
+            Ok(Rest::Nothing(response)) => ready(Ok(response)).right_future(),
+            Err(status) => ready(Err(status)).right_future(),
+        };
+        ended.right_future()
     }
 
     fn read_head<B, G>(self, response: http::Response<B>, guard: G) -> Result<Rest<B, G>>

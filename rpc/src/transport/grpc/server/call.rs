@@ -237,28 +237,26 @@ struct Reply<'a> {
 
 impl Reply<'_> {
     fn with(self, answered: Result<Response>) -> http::Response<Outbound> {
-        let mut block = HeaderMap::new();
-        block.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
-        let body = match answered {
+        let mut response = match answered {
             Ok(Response { metadata, body }) => {
+                let body = Outbound::new(body, self.method, self.encoding, Side::Server)
+                    .with_deadline(self.deadline)
+                    .with_compression(self.compression);
+                let mut response = http::Response::new(body);
+                let block = response.headers_mut();
+                block.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
                 if let Some(encoding) = self.encoding {
                     block.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
                 }
-                headers::write(&metadata, &mut block);
-                Outbound::new(body, self.method, self.encoding, Side::Server)
-                    .with_deadline(self.deadline)
-                    .with_compression(self.compression)
+                headers::write(&metadata, block);
+                response
             }
-            Err(status) => {
-                status::write(&status, &mut block);
-                Outbound::nothing()
-            }
+            Err(status) => refused(&status),
         };
         if let Some(accepted) = self.accepted {
+            let block = response.headers_mut();
             block.insert(GRPC_ACCEPT_ENCODING, accepted.clone());
         }
-        let mut response = http::Response::new(body);
-        *response.headers_mut() = block;
         response
     }
 }

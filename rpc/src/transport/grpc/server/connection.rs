@@ -151,23 +151,16 @@ impl ConnectionContext {
         B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        if self.may_be_web(&request) || self.tonic_service(&request).is_some() {
-            // Boxed, so that the futures of all other calls stay small.
-            Box::pin(self.answer_any(refusal, request)).left_future()
-        } else {
-            self.answer_by_router(refusal, request).right_future()
+        #[cfg(feature = "grpc-web")]
+        match &self.shared.web {
+            Some(origins) if web::may_be_meant(&request) => {
+                // Boxed, so that the futures of all other calls stay small.
+                Box::pin(self.answer_web(origins, refusal, request)).left_future()
+            }
+            _ => self.answer_grpc(refusal, request).right_future(),
         }
-    }
-
-    /// Returns whether a request may use gRPC-Web or the Connect protocol.
-    #[cfg(feature = "grpc-web")]
-    fn may_be_web<B>(&self, request: &http::Request<B>) -> bool {
-        self.shared.web.is_some() && web::may_be_meant(request)
-    }
-
-    #[cfg(not(feature = "grpc-web"))]
-    fn may_be_web<B>(&self, _: &http::Request<B>) -> bool {
-        false
+        #[cfg(not(feature = "grpc-web"))]
+        self.answer_grpc(refusal, request)
     }
 
     fn tonic_service<B>(&self, request: &http::Request<B>) -> Option<&dyn TonicService> {
@@ -179,8 +172,11 @@ impl ConnectionContext {
         services.get(name).map(|service| &**service)
     }
 
-    async fn answer_any<B>(
+    /// Responds to a request that may use gRPC-Web or the Connect protocol.
+    #[cfg(feature = "grpc-web")]
+    async fn answer_web<B>(
         &self,
+        origins: &web::Origins,
         refusal: Option<Status>,
         request: http::Request<B>,
     ) -> http::Response<ResponseBody>
@@ -188,51 +184,70 @@ impl ConnectionContext {
         B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        #[cfg(feature = "grpc-web")]
-        if let Some(origins) = &self.shared.web {
-            return match web::incoming(origins, request) {
-                web::Incoming::Plain(request) => {
-                    #[cfg(feature = "grpc-connect")]
-                    if let Some(protocol) = self
-                        .shared
-                        .connect
-                        .as_ref()
-                        .filter(|_| connect::is_meant(&request))
-                    {
-                        let server = connect::Server {
-                            protocol,
-                            origins,
-                            router: &self.shared.router,
-                            options: &self.shared.options,
-                            accounts: &self.accounts,
-                            peer: &self.peer,
-                        };
-                        let refused = async {
-                            if refusal.is_none() {
-                                self.aborted().await;
-                            }
-                            refusal.unwrap_or_else(grace_period_over)
-                        };
-                        let response = server.answer(request, refused).await;
-                        return response.map(|body| ResponseBody::Connect(Box::new(body)));
-                    }
-                    self.answer_grpc(refusal, request).await
+        match web::incoming(origins, request) {
+            web::Incoming::Plain(request) => {
+                #[cfg(feature = "grpc-connect")]
+                if let Some(protocol) = self
+                    .shared
+                    .connect
+                    .as_ref()
+                    .filter(|_| connect::is_meant(&request))
+                {
+                    let server = connect::Server {
+                        protocol,
+                        origins,
+                        router: &self.shared.router,
+                        options: &self.shared.options,
+                        accounts: &self.accounts,
+                        peer: &self.peer,
+                    };
+                    let refused = async {
+                        if refusal.is_none() {
+                            self.aborted().await;
+                        }
+                        refusal.unwrap_or_else(grace_period_over)
+                    };
+                    let response = server.answer(request, refused).await;
+                    return response.map(|body| ResponseBody::Connect(Box::new(body)));
                 }
-                web::Incoming::Answered(response) => {
-                    response.map(|()| ResponseBody::Router(Outbound::nothing()))
-                }
-                web::Incoming::Web(call, request) => {
-                    let response = self.answer_grpc(refusal, request).await;
-                    call.outgoing(response)
-                        .map(|body| ResponseBody::Web(Box::new(body)))
-                }
-            };
+                self.answer_grpc(refusal, request).await
+            }
+            web::Incoming::Answered(response) => {
+                response.map(|()| ResponseBody::Router(Outbound::nothing()))
+            }
+            web::Incoming::Web(call, request) => {
+                let response = self.answer_grpc(refusal, request).await;
+                call.outgoing(response)
+                    .map(|body| ResponseBody::Web(Box::new(body)))
+            }
         }
-        self.answer_grpc(refusal, request).await
     }
 
-    async fn answer_grpc<B>(
+    fn answer_grpc<B>(
         &self,
+        refusal: Option<Status>,
+        request: http::Request<B>,
+    ) -> impl Future<Output = http::Response<ResponseBody>>
+    where
+        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        if let Some(service) = self.tonic_service(&request) {
+            // Boxed, so that the futures of all other calls stay small.
+            return Box::pin(self.answer_by_tonic(service, refusal, request)).left_future();
+        }
+        let ServerState {
+            router, options, ..
+        } = &*self.shared;
+        let (accounts, peer) = (Some(&*self.accounts), self.peer.clone());
+        answer(router, options, accounts, peer, refusal, request)
+            .map(|response| response.map(ResponseBody::Router))
+            .right_future()
+    }
+
+    async fn answer_by_tonic<B>(
+        &self,
+        service: &dyn TonicService,
         refusal: Option<Status>,
         request: http::Request<B>,
     ) -> http::Response<ResponseBody>
@@ -240,9 +255,6 @@ impl ConnectionContext {
         B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let Some(service) = self.tonic_service(&request) else {
-            return self.answer_by_router(refusal, request).await;
-        };
         if let Some(status) = refusal {
             return refused(&status).map(ResponseBody::Router);
         }
@@ -255,23 +267,6 @@ impl ConnectionContext {
             Ok(response) => response.map(ResponseBody::Tonic),
             Err(status) => refused(&status).map(ResponseBody::Router),
         }
-    }
-
-    fn answer_by_router<B>(
-        &self,
-        refusal: Option<Status>,
-        request: http::Request<B>,
-    ) -> impl Future<Output = http::Response<ResponseBody>>
-    where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        let ServerState {
-            router, options, ..
-        } = &*self.shared;
-        let (accounts, peer) = (Some(&*self.accounts), self.peer.clone());
-        answer(router, options, accounts, peer, refusal, request)
-            .map(|response| response.map(ResponseBody::Router))
     }
 }
 
