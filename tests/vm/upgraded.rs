@@ -135,7 +135,7 @@ async fn an_adopted_machine_keeps_the_hardware_of_its_process() {
     }
     let node = released_node(QEMU.as_ref()).await;
     let vm = node.vms.get("machine-1".into()).await.unwrap().vm;
-    // At its start, the daemon ends all processes of stopped machines. It works on snapshots only after that search.
+    // At its start, the daemon ends all processes of stopped machines. Work on snapshots begins only after that search.
     let delete = || {
         node.vms
             .delete_snapshot(vm.name.clone(), "before".into(), Change::default())

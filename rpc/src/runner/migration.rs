@@ -171,7 +171,7 @@ struct Inner {
     /// The value of `strategy`, which calls read without a lock.
     current: ArcSwap<MigrationStrategy>,
     strategy: watch::Sender<Arc<MigrationStrategy>>,
-    /// Number of changes. It is read and written under the lock of `strategy`.
+    /// Number of changes, which is read and written under the lock of `strategy`.
     revision: AtomicU64,
 }
 

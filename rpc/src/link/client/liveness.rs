@@ -14,9 +14,9 @@ use crate::{link::ping::ping_number, wire::RequestId};
 
 /// Settings for detecting a server that has failed.
 ///
-/// A change of the client's own network suspends the detection for 7 seconds, and until a packet arrives. A device that moves from Wi-Fi
-/// to a cellular network cannot send or receive for some seconds, although the server is alive. Over iroh the connection then lasts for as
-/// long as QUIC's idle timeout allows (`transport::iroh::ROAMING_TIMEOUT`).
+/// A change of the client's own network suspends the detection for at least 7 seconds, and until a packet has arrived since the change.
+/// A device that moves from Wi-Fi to a cellular network cannot send or receive for some seconds, although the server is alive. Over iroh
+/// the connection then lasts for as long as QUIC's idle timeout allows (`transport::iroh::ROAMING_TIMEOUT`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessConfig {
     /// Interval of the pings while calls wait for the server.

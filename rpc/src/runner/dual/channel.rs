@@ -246,14 +246,11 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
                 _ => false,
             }
         };
-        is_safe
-            && head
-                .deadline
-                .is_none_or(|deadline| Instant::now() < deadline)
+        is_safe && has_time(head)
     }
 
-    /// Sends a call again that the first side has not completed. `failed` is the status of the first attempt, or `None` if the side went
-    /// silent. `attempts` is the number of attempts so far.
+    /// Sends a call again that the first side has not completed. `failed` is the status of the previous attempt, or `None` if the side
+    /// went silent. `attempts` is the number of attempts so far.
     async fn fail_over(
         &self,
         first: Transport,
@@ -303,6 +300,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
         if let Some(kept) = kept
             && carried_by(&second) == Some(first)
             && revision(&second) > first_revision
+            && has_time(kept.head())
         {
             self.redirected(&kept.head().method, first);
             return Box::pin(self.fail_over(other, kept, Some(second), attempts + 1)).await;
@@ -319,6 +317,12 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
         }
         Err(combined_status(path, first, failed, second))
     }
+}
+
+fn has_time(request: &Request) -> bool {
+    request
+        .deadline
+        .is_none_or(|deadline| Instant::now() < deadline)
 }
 
 /// Returns whether the result proves that the peer is alive. Some statuses may also originate on this side of the connection, and prove

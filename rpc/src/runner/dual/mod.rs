@@ -2,8 +2,9 @@
 //!
 //! - The state machine in `switch` decides which side is up. It takes the time and the counts of calls as arguments. Calls read its decision from
 //!   one atomic word; everything that takes longer runs beside them.
-//! - A call moves to the other side only if no handler can have seen it or if its method is idempotent. It moves a second time only after two
-//!   redirects, if their `blixard-migration-revision` shows that the strategy has changed in between. Sides that merely name each other end the call.
+//! - A call moves to the other side only if no handler can have seen it or if its method is idempotent.
+//! - A call moves again only after two redirects, if the second has a higher `blixard-migration-revision`. The service has then moved in between.
+//!   Revisions of separate `Migration`s are unrelated, so sides that name each other can cause one needless third attempt.
 //! - A request that waits to be sent carries a `Recall`, which takes the request back when its side goes away. A layer that ignores the `Recall`
 //!   loses nothing: a call that was not taken back counts as sent.
 //! - No call is given to a side that has not answered yet, unless the other side is no better, because the call would wait for the connection.

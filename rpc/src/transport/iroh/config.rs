@@ -20,7 +20,7 @@ pub const ALPN: &[u8] = b"blixard-rpc/1";
 pub const IDLE_TIMEOUT: Duration = Duration::from_millis(3500);
 
 /// Time without a packet after which a connection is closed in any case. A device may take this long to change its network, for example
-/// from Wi-Fi to cellular, without losing its calls.
+/// from Wi-Fi to cellular, without losing its calls. If the new network has no default route, iroh needs up to six of these seconds.
 ///
 /// This is the idle timeout of QUIC, for which both sides use the smaller of their values. iroh abandons a path one second later.
 pub const ROAMING_TIMEOUT: Duration = Duration::from_secs(14);
