@@ -254,6 +254,7 @@ impl MethodDescriptor {
 
     /// Returns the maximum size of a message in each direction, in bytes.
     #[must_use]
+    #[inline]
     pub fn message_limit_bytes(&self) -> usize {
         self.max_message_bytes
             .map_or(MAX_MESSAGE_BYTES, |limit| limit.min(MAX_MESSAGE_BYTES))

@@ -137,6 +137,7 @@ impl Places {
         self.take_below(self.limit.load(SeqCst))
     }
 
+    #[inline]
     fn take_below(&self, limit: usize) -> bool {
         let one_more = |taken| (taken < limit).then_some(taken + 1);
         self.taken.fetch_update(SeqCst, SeqCst, one_more).is_ok()

@@ -57,6 +57,7 @@ pub(super) const HEAD_ROOM_BYTES: usize = 64;
 ///
 /// # Errors
 /// `RESOURCE_EXHAUSTED`, not accepted, if the message is too large.
+#[inline]
 pub(super) fn check_size(message: &Bytes) -> Result<()> {
     let limit = wire::limits::MAX_ENCODED_BYTES;
     if message.len() <= limit {

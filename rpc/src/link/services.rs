@@ -111,6 +111,7 @@ impl RemoteServices {
     }
 
     /// Returns the reference to a method for the head of a request: its number if the schemas are equal, otherwise its path.
+    #[inline]
     pub(super) fn method_ref(&self, method: &'static MethodDescriptor) -> MethodRef<'static> {
         self.index(method.service())
             .and_then(|service| method_number(service, method.index))

@@ -100,6 +100,7 @@ impl Header {
     /// # Panics
     /// Panics in debug builds if the payload exceeds the limit of the frame type, or if the codec is not allowed for the type.
     #[must_use]
+    #[inline]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         debug_assert!(self.payload_bytes <= self.kind.max_payload_bytes());
         debug_assert_eq!(self.codec.is_some(), self.kind.has_codec());
@@ -118,6 +119,7 @@ impl Header {
     ///
     /// # Errors
     /// The version, type, codec or a flag is unknown or not allowed for the type, or the payload exceeds the limit of the type.
+    #[inline]
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Self, WireError> {
         if bytes[0] != VERSION {
             return Err(WireError::Version(bytes[0]));

@@ -61,6 +61,7 @@ impl<'a> RequestHead<'a> {
     const WHAT: &'static str = "request head";
 
     /// Appends the encoded head.
+    #[inline]
     pub fn encode(
         method: MethodRef<'_>,
         timeout: Option<Duration>,
@@ -86,6 +87,7 @@ impl<'a> RequestHead<'a> {
     ///
     /// # Errors
     /// The head is malformed, the path or the metadata exceed their limits or contain invalid characters, or the priority is unknown.
+    #[inline]
     pub fn decode(mut bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut head = Self {
             method: MethodRef::Path(""),

@@ -17,6 +17,7 @@ pub fn put_call(out: &mut BytesMut, fill: impl FnOnce(&mut BytesMut), message: &
 ///
 /// # Errors
 /// The length of the head is malformed or exceeds the payload.
+#[inline]
 pub fn split_call(mut payload: &[u8]) -> Result<(&[u8], &[u8]), WireError> {
     let malformed = || WireError::Malformed("head length");
     let length = take_varint(&mut payload).ok_or_else(malformed)?;

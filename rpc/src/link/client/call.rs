@@ -366,6 +366,7 @@ async fn before<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -
 }
 
 /// Checks the limits of a request before any part of it is sent.
+#[inline]
 fn check_request(request: &Request) -> Result<()> {
     if !wire::metadata_fits(&request.metadata) {
         return Err(Status::resource_exhausted(format!(
@@ -384,6 +385,7 @@ fn check_request(request: &Request) -> Result<()> {
 }
 
 /// Returns whether a call can share a lane: the method is not known to stream, and the request fits into one frame.
+#[inline]
 fn fits_lane(request: &Request) -> bool {
     let Some(message) = request.body.as_one() else {
         return false;

@@ -217,6 +217,7 @@ impl Outbox {
         self.room.notify_waiters();
     }
 
+    #[inline]
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }

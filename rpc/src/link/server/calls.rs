@@ -155,6 +155,7 @@ impl Calls {
     ///
     /// # Errors
     /// The id is zero or in use.
+    #[inline]
     pub(super) fn check_id(&self, id: RequestId) -> Result<usize, WireError> {
         let table = self.lock();
         if id.0 == [0; 16] || table.running.contains_key(&id) {
