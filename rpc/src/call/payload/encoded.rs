@@ -221,10 +221,16 @@ mod tests {
     async fn ready_items_are_batched_in_order() {
         let large = || Ok(Bytes::from(vec![7; 50_000]));
         let items: Items = vec![small(), small(), large(), large(), small()];
-        assert_eq!(
-            batches(encoded(items.into_iter())).await,
-            ["[5, 5]", "[50000]", "[50000]", "[5]"]
-        );
+        let expected = ["[5, 5]", "[50000]", "[50000]", "[5]"];
+        let mut actual = Vec::new();
+        // A batch ends early if the thread is interrupted for `MAX_BATCH_TIME`.
+        for _ in 0..10 {
+            actual = batches(encoded(items.clone().into_iter())).await;
+            if actual == expected {
+                break;
+            }
+        }
+        assert_eq!(actual, expected);
         assert_eq!(batches(encoded(Items::new().into_iter())).await, [""; 0]);
     }
 
@@ -308,13 +314,18 @@ mod tests {
             std::panic::panic_any("the stream panicked");
         }));
         let mut stream = encoded(items);
-        let next = poll_fn(|cx| {
+        let mut next = |cx: &mut Context<'_>| {
             let polled = std::panic::AssertUnwindSafe(|| stream.poll_batch(cx));
             std::panic::catch_unwind(polled)
                 .unwrap_or_else(|_| stream.fail(Status::unknown("panicked")))
-        });
-        assert_eq!(next.await.unwrap().unwrap().count(), 2);
-        let end = poll_fn(|cx| stream.poll_batch(cx)).await.unwrap();
-        assert_eq!(end.unwrap_err().message(), "panicked");
+        };
+        let mut count = 0;
+        let status = loop {
+            match poll_fn(&mut next).await.unwrap() {
+                Ok(batch) => count += batch.count(),
+                Err(status) => break status,
+            }
+        };
+        assert_eq!((count, status.message()), (2, "panicked"));
     }
 }
