@@ -7,10 +7,17 @@ use std::{
     time::Duration,
 };
 
+use tokio::time::Instant;
+
 use crate::status::Status;
 
 /// Trailing metadata key of the delay before a retry, in milliseconds.
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
+
+/// Returns whether an attempt that begins after `delay` begins before `deadline`.
+pub(crate) fn is_in_time(deadline: Option<Instant>, delay: Duration) -> bool {
+    deadline.is_none_or(|deadline| deadline.saturating_duration_since(Instant::now()) > delay)
+}
 
 /// Instruction of a server about the retry of a failed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use crate::{
     call::{Body, Recall, Request, Response, unless_recalled},
     code::Code,
     dispatch::{Dispatch, Layer},
-    retry::Pushback,
+    retry::{Pushback, is_in_time},
     status::{Result, Status},
 };
 
@@ -83,9 +83,7 @@ impl Retry {
             Some(Pushback::After(delay)) => delay,
             Some(Pushback::Never) => return None,
         };
-        let in_time = deadline
-            .is_none_or(|deadline| deadline.saturating_duration_since(Instant::now()) > delay);
-        (again && in_time).then_some(delay)
+        (again && is_in_time(deadline, delay)).then_some(delay)
     }
 }
 

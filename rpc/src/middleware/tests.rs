@@ -435,8 +435,7 @@ async fn layers_treat_batches_like_single_messages() {
         match way {
             "alone" => assert_eq!(batches, [1, 1, 1], "{case}"),
             "together" => assert!(batches.iter().any(|&count| count > 1), "{case}"),
-            // The batch ends early if the thread is interrupted for a millisecond.
-            _ => assert!(matches!(batches[..], [1, 2] | [1, 1, 1]), "{case}"),
+            _ => assert_eq!(batches, [1, 2], "{case}"),
         }
         let of = "side=\"server\",service=\"test.v1.Echo\",method=\"Count\"";
         for line in [

@@ -17,7 +17,7 @@ use crate::{
     code::Code,
     dispatch::{Connect, Dispatch},
     metadata::Metadata,
-    retry::Pushback,
+    retry::{Pushback, is_in_time},
     status::{Result, Status},
 };
 
@@ -185,10 +185,7 @@ impl<C: Connect> FailedCall<'_, C> {
             .recall
             .as_ref()
             .is_some_and(|recall| recall.is_wanted());
-        let in_time = self
-            .deadline
-            .is_none_or(|deadline| deadline.saturating_duration_since(Instant::now()) > delay);
-        (in_time && !is_wanted_back).then_some(delay)
+        (is_in_time(self.deadline, delay) && !is_wanted_back).then_some(delay)
     }
 
     /// Returns the delay before the retry of a call that a handler may have seen.

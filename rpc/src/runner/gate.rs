@@ -64,11 +64,11 @@ impl Gate {
         let Some(method) = request.method.descriptor() else {
             return Ok(());
         };
-        let carry = self.migration.of(|| method.service().name);
-        if carry.on(self.transport) || self.is_denied(request) {
-            return Ok(());
+        let service = method.service().name;
+        match self.migration.moved_from(self.transport, service) {
+            Some(revision) if !self.is_denied(request) => Err(self.redirect(service, revision)),
+            _ => Ok(()),
         }
-        self.redirect(method)
     }
 
     /// Returns whether a layer behind this gate denies the call.
@@ -77,15 +77,9 @@ impl Gate {
         router.is_some_and(|router| !router.permits(&request.peer, request.method.path()))
     }
 
-    /// Returns the redirect for a call, unless the service has just moved to this transport.
     #[cold]
-    fn redirect(&self, method: &MethodDescriptor) -> Result<()> {
-        let (carry, revision) = self.migration.with_revision(method.service().name);
-        if carry.on(self.transport) {
-            return Ok(());
-        }
+    fn redirect(&self, service: &str, revision: u64) -> Status {
         let carrier = self.transport.other();
-        debug_assert!(carry.on(carrier), "each service is carried by something");
         let mut metadata = Metadata::new();
         for (key, value) in [
             (CARRIED_BY, carrier.name()),
@@ -93,13 +87,12 @@ impl Gate {
         ] {
             metadata.append(key, value).expect("the values are text");
         }
-        Err(Status::unavailable(format!(
-            "{} is not carried by {} any more: call it over {carrier}",
-            method.service().name,
+        Status::unavailable(format!(
+            "{service} is not carried by {} any more: call it over {carrier}",
             self.transport
         ))
         .with_metadata(metadata)
-        .with_not_accepted())
+        .with_not_accepted()
     }
 }
 

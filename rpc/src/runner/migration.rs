@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicU8, AtomicU64, Ordering},
+        atomic::{AtomicU8, Ordering},
     },
 };
 
@@ -169,10 +169,14 @@ struct Inner {
     /// The number of the default [`Carry`], with the flag [`DIFFER`] if services differ. Most calls read only this field.
     summary: AtomicU8,
     /// The value of `strategy`, which calls read without a lock.
-    current: ArcSwap<MigrationStrategy>,
+    current: ArcSwap<Revised>,
     strategy: watch::Sender<Arc<MigrationStrategy>>,
-    /// Number of changes, which is read and written under the lock of `strategy`.
-    revision: AtomicU64,
+}
+
+struct Revised {
+    strategy: MigrationStrategy,
+    /// Number of earlier strategies.
+    revision: u64,
 }
 
 /// Set if not all services have the same transports.
@@ -182,12 +186,13 @@ impl Migration {
     /// Creates a shared strategy.
     #[must_use]
     pub fn new(strategy: MigrationStrategy) -> Self {
-        let strategy = Arc::new(strategy);
         Self(Arc::new(Inner {
             summary: AtomicU8::new(summarize(&strategy)),
-            current: ArcSwap::new(Arc::clone(&strategy)),
-            strategy: watch::Sender::new(strategy),
-            revision: AtomicU64::new(0),
+            strategy: watch::Sender::new(Arc::new(strategy.clone())),
+            current: ArcSwap::from_pointee(Revised {
+                strategy,
+                revision: 0,
+            }),
         }))
     }
 
@@ -196,10 +201,11 @@ impl Migration {
         // The lock of the sender is held while `summary` is written, so that two concurrent changes cannot leave a summary of one strategy
         // next to the other strategy.
         self.0.strategy.send_modify(|current| {
-            *current = Arc::new(strategy);
-            self.0.current.store(Arc::clone(current));
+            *current = Arc::new(strategy.clone());
+            let revision = self.0.current.load().revision + 1;
+            let revised = Revised { strategy, revision };
+            self.0.current.store(Arc::new(revised));
             self.0.summary.store(summarize(current), Ordering::Release);
-            self.0.revision.fetch_add(1, Ordering::Relaxed);
         });
     }
 
@@ -229,18 +235,19 @@ impl Migration {
     pub(super) fn of<'a>(&self, service: impl FnOnce() -> &'a str) -> Carry {
         let summary = self.0.summary.load(Ordering::Acquire);
         if summary & DIFFER != 0 {
-            return self.0.current.load().of(service());
+            return self.0.current.load().strategy.of(service());
         }
         Carry::ALL[usize::from(summary)]
     }
 
-    /// Returns the current transports of a service, and the revision of the strategy that they belong to. Takes a lock.
-    pub(super) fn with_revision(&self, service: &str) -> (Carry, u64) {
-        let strategy = self.0.strategy.borrow();
-        (
-            strategy.of(service),
-            self.0.revision.load(Ordering::Relaxed),
-        )
+    /// Returns the revision of the current strategy if `transport` does not carry `service` in it.
+    pub(super) fn moved_from(&self, transport: Transport, service: &str) -> Option<u64> {
+        if self.0.summary.load(Ordering::Acquire) & DIFFER == 0 {
+            // Both transports carry all services.
+            return None;
+        }
+        let current = self.0.current.load();
+        (!current.strategy.of(service).on(transport)).then_some(current.revision)
     }
 }
 

@@ -4,12 +4,12 @@ use std::{
     mem,
     pin::Pin,
     task::{Context, Poll, ready},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
-use tokio::task::coop::poll_proceed;
+use tokio::{task::coop::poll_proceed, time::Instant};
 
 use super::{Batch, Coding, Streaming, decoded::ITEMS_PER_UNIT, encode::SMALL_BYTES};
 use crate::{
@@ -217,20 +217,14 @@ mod tests {
         batches
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn ready_items_are_batched_in_order() {
         let large = || Ok(Bytes::from(vec![7; 50_000]));
         let items: Items = vec![small(), small(), large(), large(), small()];
-        let expected = ["[5, 5]", "[50000]", "[50000]", "[5]"];
-        let mut actual = Vec::new();
-        // A batch ends early if the thread is interrupted for `MAX_BATCH_TIME`.
-        for _ in 0..10 {
-            actual = batches(encoded(items.clone().into_iter())).await;
-            if actual == expected {
-                break;
-            }
-        }
-        assert_eq!(actual, expected);
+        assert_eq!(
+            batches(encoded(items.into_iter())).await,
+            ["[5, 5]", "[50000]", "[50000]", "[5]"]
+        );
         assert_eq!(batches(encoded(Items::new().into_iter())).await, [""; 0]);
     }
 
@@ -308,24 +302,19 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn items_before_a_panic_are_preserved() {
         let items = [small(), small()].into_iter().chain(std::iter::from_fn(|| {
             std::panic::panic_any("the stream panicked");
         }));
         let mut stream = encoded(items);
-        let mut next = |cx: &mut Context<'_>| {
+        let next = poll_fn(|cx| {
             let polled = std::panic::AssertUnwindSafe(|| stream.poll_batch(cx));
             std::panic::catch_unwind(polled)
                 .unwrap_or_else(|_| stream.fail(Status::unknown("panicked")))
-        };
-        let mut count = 0;
-        let status = loop {
-            match poll_fn(&mut next).await.unwrap() {
-                Ok(batch) => count += batch.count(),
-                Err(status) => break status,
-            }
-        };
-        assert_eq!((count, status.message()), (2, "panicked"));
+        });
+        assert_eq!(next.await.unwrap().unwrap().count(), 2);
+        let end = poll_fn(|cx| stream.poll_batch(cx)).await.unwrap();
+        assert_eq!(end.unwrap_err().message(), "panicked");
     }
 }

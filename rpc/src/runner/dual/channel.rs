@@ -1,12 +1,9 @@
 //! [`DualChannel`]: one channel over two transports. This file sends calls, and continues them over the other side where that is safe. The
 //! module `switch` selects the side.
 
-use std::{fmt, future::poll_fn, pin::pin, sync::Arc, task::Poll};
+use std::{fmt, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
-use tokio::{
-    sync::futures::Notified,
-    time::{Instant, sleep},
-};
+use tokio::{sync::futures::Notified, time::sleep};
 
 use super::{
     config::DualConfig,
@@ -18,7 +15,7 @@ use crate::{
     code::Code,
     dispatch::{Channel, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
-    retry::Pushback,
+    retry::{Pushback, is_in_time},
     runner::{
         Carry, Migration, MigrationStrategy, Prefer, Transport,
         gate::{carried_by, revision},
@@ -138,12 +135,12 @@ impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
             Attempt::Ended(Err(status)) => {
                 if shared.may_fail_over(&route, kept.head(), &status) {
                     // Boxed, so that successful calls do not pay for the size of this future.
-                    Box::pin(shared.fail_over(route.first, kept, Some(status), 1)).await
+                    Box::pin(shared.fail_over(route.first, kept, Some(status))).await
                 } else {
                     Err(status)
                 }
             }
-            Attempt::GivenUp => Box::pin(shared.fail_over(route.first, kept, None, 1)).await,
+            Attempt::GivenUp => Box::pin(shared.fail_over(route.first, kept, None)).await,
         }
     }
 
@@ -246,65 +243,68 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
                 _ => false,
             }
         };
-        is_safe && has_time(head)
+        is_safe && is_in_time(head.deadline, Duration::ZERO)
     }
 
-    /// Sends a call again that the first side has not completed. `failed` is the status of the previous attempt, or `None` if the side
-    /// went silent. `attempts` is the number of attempts so far.
+    /// Sends a call again that the side `first` has not completed. `failed` is the status of that attempt, or `None` if the side went
+    /// silent.
     async fn fail_over(
         &self,
-        first: Transport,
-        kept: Kept,
-        failed: Option<Status>,
-        attempts: u32,
+        mut first: Transport,
+        mut kept: Kept,
+        mut failed: Option<Status>,
     ) -> Result<Response> {
+        let (method, deadline) = (kept.head().method.clone(), kept.head().deadline);
+        let path = method.path();
         // If the first side has answered and the other side is away, the call is sent to the first side again.
         let was_accepted = failed.as_ref().is_some_and(Status::was_accepted);
-        let other = if was_accepted && self.is_away(first.other()) {
+        let mut other = if was_accepted && self.is_away(first.other()) {
             first
         } else {
             first.other()
         };
-        let (path, deadline) = (kept.head().method.clone(), kept.head().deadline);
-        let path = path.path();
         if let Some(status) = &failed
             && let Some(Pushback::After(delay)) = Pushback::of(status)
         {
-            if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
+            if !is_in_time(deadline, delay) {
                 return Err(status.clone());
             }
             sleep(delay).await;
         }
-        let Some(mut request) = kept.again() else {
-            return Err(failed.unwrap_or_else(|| {
-                Status::unavailable(format!("{path}: {first} no longer answers, and the request stream is too long to be sent again over {other}"))
-            }));
-        };
-        self.counts[first.index()].moved();
-        tracing::debug!(path, from = first.name(), to = other.name(), reason = ?failed, "a call continues over the other transport");
-        let epoch = self.epoch();
-        // The service may move to the first side while a redirected call is on its way to the other side.
-        let first_revision = failed.as_ref().and_then(revision);
-        let may_return = first_revision.is_some() && attempts + 1 < MAX_ATTEMPTS;
-        let kept = may_return.then(|| Kept::of(&mut request, &self.kept_bytes));
-        let second = match self.attempt(other, request, None).await {
-            Attempt::Ended(Ok(response)) => {
-                if let Some(kept) = kept {
-                    kept.stop();
+        let mut attempts = 1;
+        let (second, epoch) = loop {
+            let Some(mut request) = kept.again() else {
+                return Err(failed.unwrap_or_else(|| {
+                    Status::unavailable(format!("{path}: {first} no longer answers, and the request stream is too long to be sent again over {other}"))
+                }));
+            };
+            attempts += 1;
+            self.counts[first.index()].moved();
+            tracing::debug!(path, from = first.name(), to = other.name(), reason = ?failed, "a call continues over the other transport");
+            let epoch = self.epoch();
+            // The service may move to the first side while a redirected call is on its way to the other side.
+            let first_revision = failed.as_ref().and_then(revision);
+            let may_return = first_revision.is_some() && attempts < MAX_ATTEMPTS;
+            let for_return = may_return.then(|| Kept::of(&mut request, &self.kept_bytes));
+            let second = match self.attempt(other, request, None).await {
+                Attempt::Ended(Ok(response)) => {
+                    if let Some(kept) = for_return {
+                        kept.stop();
+                    }
+                    return Ok(response);
                 }
-                return Ok(response);
+                Attempt::Ended(Err(second)) => second,
+                Attempt::GivenUp => unreachable!("only an attempt with `given_up` is given up"),
+            };
+            let has_moved =
+                carried_by(&second) == Some(first) && revision(&second) > first_revision;
+            match for_return {
+                Some(again) if has_moved && is_in_time(deadline, Duration::ZERO) => kept = again,
+                _ => break (second, epoch),
             }
-            Attempt::Ended(Err(second)) => second,
-            Attempt::GivenUp => unreachable!("only an attempt with `given_up` is given up"),
+            self.redirected(&method, first);
+            (first, other, failed) = (other, first, Some(second));
         };
-        if let Some(kept) = kept
-            && carried_by(&second) == Some(first)
-            && revision(&second) > first_revision
-            && has_time(kept.head())
-        {
-            self.redirected(&kept.head().method, first);
-            return Box::pin(self.fail_over(other, kept, Some(second), attempts + 1)).await;
-        }
         if second.code() == Code::Unavailable && carried_by(&second).is_none() {
             if second.was_accepted() {
                 self.suspect(other);
@@ -317,12 +317,6 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
         }
         Err(combined_status(path, first, failed, second))
     }
-}
-
-fn has_time(request: &Request) -> bool {
-    request
-        .deadline
-        .is_none_or(|deadline| Instant::now() < deadline)
 }
 
 /// Returns whether the result proves that the peer is alive. Some statuses may also originate on this side of the connection, and prove

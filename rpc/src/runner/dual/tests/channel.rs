@@ -229,6 +229,17 @@ async fn calls_of_every_shape_go_over_the_preferred_side() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn sides_that_are_busy_and_slow_stay_up_with_the_default_settings() {
+    let bed = bed();
+    bed.works().await;
+    bed.iroh.is(Way::Open(300));
+    bed.grpc.is(Way::Open(300));
+    join_all((0..64).map(|_| calls_for(&bed, 60 * SECOND))).await;
+    assert_eq!(bed.channel.stats().switches, 0);
+    assert_eq!(bed.begun().1, 0, "no call went over gRPC");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rejected_call_is_sent_completely_over_the_other_side() {
     for way in [Way::Refuses, Way::ReadsAndRefuses] {
         let bed = bed();
