@@ -88,10 +88,6 @@ const GOALS: &[Goal] = &[
     goal("gRPC with TLS, 64 in flight, CPU per call compared with tonic", Value::Ratio("unary-64", GRPC_TLS, Figure::Cpu), at_most(0.4)),
     goal("gRPC with TLS, 256 in flight, calls/s compared with tonic", Value::Ratio("unary-256", GRPC_TLS, Figure::Rate), at_least(3.0)),
     goal("gRPC with TLS, 256 in flight, CPU per call compared with tonic", Value::Ratio("unary-256", GRPC_TLS, Figure::Cpu), at_most(0.4)),
-    goal("limit of gRPC: h2 alone, 64 in flight, calls/s compared with tonic", Value::Ratio("unary-64", H2, Figure::Rate), at_least(3.0)),
-    goal("limit of gRPC: h2 alone, 64 in flight, CPU per call compared with tonic", Value::Ratio("unary-64", H2, Figure::Cpu), at_most(0.4)),
-    goal("limit of gRPC: h2 alone, 256 in flight, calls/s compared with tonic", Value::Ratio("unary-256", H2, Figure::Rate), at_least(3.0)),
-    goal("limit of gRPC: h2 alone, 256 in flight, CPU per call compared with tonic", Value::Ratio("unary-256", H2, Figure::Cpu), at_most(0.4)),
     goal("gRPC, 1 in flight, p50 compared with tonic", Value::Ratio("unary-1", GRPC, Figure::P50), at_most(0.64)),
     goal("gRPC, 1 MiB uploads compared with tonic", Value::Ratio("upload", GRPC, Figure::Rate), at_least(1.1)),
     goal("gRPC, 1 MiB downloads compared with tonic", Value::Ratio("download", GRPC, Figure::Rate), at_least(1.1)),
@@ -102,7 +98,6 @@ const GOALS: &[Goal] = &[
 
 const GRPC: [&str; 2] = ["ours-grpc", "tonic"];
 const GRPC_TLS: [&str; 2] = ["ours-grpc-tls", TONIC];
-const H2: [&str; 2] = ["h2", "tonic"];
 const INLINE: &str = "iroh-inline";
 const STREAMS: &str = "iroh-streams";
 const TONIC: &str = "tonic-tls";

@@ -12,8 +12,8 @@ use crate::{
     sample::{Sample, peak_bytes},
     stack::Stack,
     stacks::{
-        BareH2, IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory, Pair,
-        Tarpc, Tls, Tonic,
+        IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory, Pair, Tarpc, Tls,
+        Tonic,
     },
     work::{self, Kind, Round, Work},
 };
@@ -72,13 +72,6 @@ pub(crate) const STACKS: &[Entry] = &[
     ),
     separable::<Tonic<false>>("tonic", "tonic, plain TCP"),
     entry::<Tonic<true>>("tonic-tls", "tonic, TLS"),
-    Entry {
-        only: &["unary-64", "unary-256"],
-        ..entry::<BareH2>(
-            "h2",
-            "the frames of gRPC with h2 alone, plain TCP: the limit",
-        )
-    },
     Entry {
         only: PAIRED,
         ..entry::<Pair<Tonic<false>, OursGrpc<false>>>(

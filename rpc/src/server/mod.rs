@@ -6,9 +6,11 @@ mod router;
 mod service;
 mod shape;
 mod slot;
+mod start;
 
 #[cfg(feature = "grpc-connect")]
 pub(crate) use router::DryRun;
 pub use router::Router;
 pub use service::{Server, Service};
 pub use shape::Call;
+pub(crate) use start::{HandlerFuture, Shortcuts, Started};

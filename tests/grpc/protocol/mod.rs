@@ -9,4 +9,5 @@ mod method_deadline;
 mod reflection;
 mod tower_services;
 mod transcode;
+mod unary_frames;
 mod web;

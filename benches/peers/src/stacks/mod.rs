@@ -1,6 +1,5 @@
 //! RPC stacks, one file each. Each follows the documentation of its stack.
 
-mod bare_h2;
 mod iroh_inline;
 mod iroh_streams;
 mod iroh_tasks;
@@ -15,7 +14,6 @@ mod tarpc;
 mod tls;
 mod tonic;
 
-pub(crate) use bare_h2::BareH2;
 pub(crate) use iroh_inline::IrohInline;
 pub(crate) use iroh_streams::IrohStreams;
 pub(crate) use iroh_tasks::IrohTasks;

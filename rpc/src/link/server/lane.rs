@@ -11,9 +11,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    handler::{HandlerFuture, Shortcuts, Started, too_many_trailers},
     state::{ActiveCall, State, deadline},
-    stream::{sleep_past, write_response},
+    stream::{sleep_past, too_many_trailers, write_response},
 };
 use crate::{
     call::{Body, Codec, Response},
@@ -28,6 +27,7 @@ use crate::{
     },
     method::Priority,
     observe,
+    server::{HandlerFuture, Shortcuts, Started},
     status::{Result, Status},
     wire::{
         self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,

@@ -1,7 +1,6 @@
 //! The server's side of a connection: passes the calls that arrive on its streams to a `Dispatch`.
 
 mod calls;
-mod handler;
 mod lane;
 mod serve;
 mod state;

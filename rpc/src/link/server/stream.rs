@@ -5,10 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 
-use super::{
-    handler::{HandlerFuture, too_many_trailers},
-    state::State,
-};
+use super::state::State;
 use crate::{
     call::{Body, Response},
     dispatch::Dispatch,
@@ -18,6 +15,7 @@ use crate::{
     },
     metadata::Metadata,
     method::MethodDescriptor,
+    server::HandlerFuture,
     status::Status,
     wire::{self, FrameType, Header, RequestHead, ResponseHead, WireError},
 };
@@ -151,4 +149,9 @@ async fn finish<S: SendHalf>(writer: &mut CallWriter<S>) -> bool {
         writer.finish();
     }
     is_written
+}
+
+/// Returns the status of a call whose trailing metadata exceeds the limits.
+pub(super) fn too_many_trailers() -> Status {
+    Status::internal("the handler set more trailing metadata than a response can carry")
 }

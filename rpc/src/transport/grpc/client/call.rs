@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use http::{
     HeaderMap, HeaderValue, Method as HttpMethod, StatusCode, Uri,
@@ -31,12 +31,13 @@ use crate::{
     transport::grpc::{
         http2::MayStall,
         protocol::{
-            Inbound, Next, Outbound, Responses, Side,
+            Inbound, Next, Outbound, PREFIX_BYTES, Responses, Side,
             encoding::{self, Encoding},
             headers::{
                 self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, PRIORITY, is_grpc,
                 priority_name,
             },
+            is_one_message,
             status::{self, CallContext},
             timeout::{self, CallDeadline},
         },
@@ -72,6 +73,11 @@ impl MessageOptions {
 
     pub(crate) fn set_send(&mut self, encoding: Encoding) {
         self.send = Some(encoding);
+    }
+
+    /// Returns whether requests may be compressed.
+    pub(crate) const fn compresses(&self) -> bool {
+        self.send.is_some()
     }
 
     pub(crate) fn set_user_agent(&mut self, user_agent: HeaderValue) {
@@ -114,7 +120,7 @@ pub(crate) fn encode_request(
     options: &Arc<MessageOptions>,
     origin: &Origin,
 ) -> Result<(http::Request<Outbound>, PendingCall)> {
-    let (head, pending) = head(&request, options, origin).map_err(Status::with_not_accepted)?;
+    let (head, pending) = encode_head(&request, options, origin)?;
     let Request {
         method,
         body,
@@ -124,6 +130,19 @@ pub(crate) fn encode_request(
     let body =
         Outbound::new(body, method, options.send, Side::Client).with_compression(compression);
     Ok((head.map(|()| body), pending))
+}
+
+/// Creates the head of the HTTP request of a call.
+///
+/// # Errors
+/// The same as for [`encode_request`].
+#[inline]
+pub(crate) fn encode_head(
+    request: &Request,
+    options: &Arc<MessageOptions>,
+    origin: &Origin,
+) -> Result<(http::Request<()>, PendingCall)> {
+    head(request, options, origin).map_err(Status::with_not_accepted)
 }
 
 fn head(
@@ -143,7 +162,7 @@ fn head(
     *head.uri_mut() = uri(&request.method, origin)?;
     *head.version_mut() = http::Version::HTTP_2;
     let headers = head.headers_mut();
-    headers.reserve(6 + request.metadata.len());
+    headers.reserve(3 + request.metadata.len());
     headers.insert(TE, HeaderValue::from_static("trailers"));
     headers.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
     let mut deadline = None;
@@ -209,7 +228,7 @@ impl PendingCall {
         self,
         response: http::Response<B>,
         guard: G,
-    ) -> impl Future<Output = Result<Response>>
+    ) -> impl Future<Output = Result<Response>> + Unpin
     where
         B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
@@ -231,7 +250,7 @@ impl PendingCall {
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
         G: Send + Unpin + 'static,
     {
-        let (parts, body) = response.into_parts();
+        let (parts, mut body) = response.into_parts();
         if let Some(end) = status::read(&parts.headers) {
             // The response consists of headers only ("Trailers-Only" in the gRPC specification).
             let trailers = end.map_err(|status| self.path().ended_with(status))?;
@@ -257,15 +276,26 @@ impl PendingCall {
             .method
             .descriptor()
             .is_some_and(|method| !method.shape.server_streams());
+        if single
+            && self.compression.is_none()
+            && let Some((mut message, trailers)) =
+                body.take_with_trailers(|chunk| is_one_message(chunk, MAX_MESSAGE_BYTES))
+        {
+            let end = status::read(&trailers).ok_or_else(|| status::missing(self.path()))?;
+            let trailers = end.map_err(|status| self.path().ended_with(status))?;
+            message.advance(PREFIX_BYTES);
+            let body = Body::one(message).with_trailers(trailers);
+            return Ok(Rest::Nothing(Response { metadata, body }));
+        }
         let mut inbound = Inbound::new(body, self.method, encoding, MAX_MESSAGE_BYTES);
         inbound.set_compression(self.compression);
         let mut responses = Responses::new(inbound, self.deadline, guard);
         if single {
-            return Ok(Rest::One(One {
+            return Ok(Rest::One(Box::new(One {
                 responses,
                 metadata,
                 message: None,
-            }));
+            })));
         }
         responses.inbound.may_stall();
         let body = Body::stream(responses);
@@ -277,7 +307,7 @@ impl PendingCall {
     /// # Errors
     /// Returns an error if the content type is not gRPC, or if the client does not accept the encoding.
     fn check_head(&self, block: &HeaderMap) -> Result<Option<Encoding>> {
-        let content_type = block.get(CONTENT_TYPE);
+        let content_type = headers::find(block, &CONTENT_TYPE);
         if !is_grpc(content_type) {
             return Err(Status::unknown(format!(
                 "{}: the response is not gRPC: its content-type is {:?}",
@@ -328,13 +358,9 @@ const MAX_PAGE_BYTES: usize = 64 * 1024;
 const MAX_PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// The part of a response that is read after its head, before the caller receives the response.
-#[allow(
-    clippy::large_enum_variant,
-    reason = "the large variant is the common one"
-)]
 enum Rest<B, G> {
     Nothing(Response),
-    One(One<B, G>),
+    One(Box<One<B, G>>),
     /// The body of an HTTP error, which may be followed by a status.
     Page(BoxFuture<'static, Status>),
 }

@@ -6,25 +6,26 @@ use std::{
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll, Waker, ready},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use h2::client::{ResponseFuture, SendRequest};
+use h2::client::SendRequest;
 use http::uri::Scheme;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     runtime::Handle,
     sync::{oneshot, watch},
-    task::AbortHandle,
     time::{Instant, sleep_until, timeout},
 };
 
 use super::{
-    call::{MessageOptions, Origin, PendingCall, encode_request},
+    call::{MessageOptions, Origin},
+    handover::{Handover, Runner},
     oneway::Oneway,
+    streams::Streams,
 };
 use crate::{
     call::{Method, Recall, Request, Response, unless_recalled},
@@ -35,14 +36,10 @@ use crate::{
     transport::grpc::{
         config::KeepAlive,
         http2::{
-            ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, Pump,
-            ReceiveBuffer, RecvBody, Windows, client_builder,
+            ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, ReceiveBuffer,
+            WakeFilter, Windows, client_builder,
         },
-        protocol::{
-            Outbound,
-            status::{self, Sent},
-            timeout::until_deadline,
-        },
+        protocol::timeout::until_deadline,
     },
 };
 
@@ -64,15 +61,12 @@ pub(crate) struct Settings {
 }
 
 struct Inner {
-    send: SendRequest<Bytes>,
-    receive_buffer: Arc<ReceiveBuffer>,
+    streams: Streams,
+    handover: Arc<Handover>,
     /// Limits the calls in flight to the number that the server accepts at once. Calls wait here rather than in `h2`, which has no
     /// priorities.
     places: Arc<Places>,
-    origin: Origin,
-    options: Arc<MessageOptions>,
     oneway: Oneway,
-    runtime: Handle,
     local_addr: Option<SocketAddr>,
     /// Reason why the connection accepts no new calls; `None` while it accepts calls.
     retired: watch::Receiver<Option<Status>>,
@@ -121,11 +115,19 @@ impl GrpcConnection {
         let places = Arc::new(Places::new(for_most_calls(max_calls)));
         let (retire, retired) = watch::channel(None);
         let (handles, handles_dropped) = oneshot::channel();
+        let streams = Streams {
+            send,
+            receive_buffer: Arc::clone(&receive_buffer),
+            origin,
+            options,
+            runtime: Handle::current(),
+        };
+        let handover = Arc::default();
         tokio::spawn(drive(
             connection,
             Monitor {
-                probe: Some(send.clone()),
-                receive_buffer: Arc::clone(&receive_buffer),
+                runner: Some(Runner::new(streams.clone(), &handover)),
+                receive_buffer,
                 max_calls,
                 places: Arc::clone(&places),
                 handles_dropped,
@@ -135,13 +137,10 @@ impl GrpcConnection {
             },
         ));
         Ok(Self(Arc::new(Inner {
-            send,
-            receive_buffer,
+            streams,
+            handover,
             places,
-            origin,
-            options,
             oneway: Oneway::default(),
-            runtime: Handle::current(),
             local_addr,
             retired,
             _handles: handles,
@@ -180,59 +179,12 @@ impl GrpcConnection {
                     recall: request.recall.as_ref(),
                 })
                 .await?;
-            let traffic = inner.receive_buffer.traffic();
-            let Started {
-                pending,
-                mut response,
-                mut pump,
-                written_before,
-            } = self.start(request)?;
-            let response = poll_fn(|cx| {
-                pump.take_if(|pump| pump.poll(cx).is_ready());
-                Pin::new(&mut response).poll(cx)
-            })
-            .await
-            .map_err(|error| {
-                let sent = if traffic.is_unsent(&error, written_before) {
-                    Sent::No
-                } else {
-                    Sent::Maybe
-                };
-                status::of_error(traffic.explained(error), pending.path(), sent)
-            })?;
-            // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task.
-            let sending = pump.map(|pump| Sending::spawn(&inner.runtime, pump));
-            let response = response.map(|stream| RecvBody::response(stream, &inner.receive_buffer));
-            pending.decode_response(response, (sending, place)).await
+            if !Handover::takes(&request, &inner.streams) {
+                // Boxed, so that the future of small calls stays small.
+                return Box::pin(inner.streams.call(request, place)).await;
+            }
+            inner.handover.call(request, &inner.streams).await
         }
-    }
-
-    /// Passes a request to `h2`.
-    fn start(&self, request: Request) -> Result<Started> {
-        let inner = &self.0;
-        let is_stream = request.body.is_stream();
-        let (request, pending) = encode_request(request, &inner.options, &inner.origin)?;
-        let (head, body) = request.into_parts();
-        let written_before = inner.receive_buffer.traffic().written_bytes();
-        // Each clone of the handle can hold one waiting call. This clone is new and holds none, so it is ready without a call of
-        // `poll_ready`.
-        let (response, stream) = inner
-            .send
-            .clone()
-            .send_request(http::Request::from_parts(head, ()), false)
-            .map_err(|error| status::of_error(error, pending.path(), Sent::No))?;
-        let mut pump = Pump::new(stream, body);
-        // A single small message is passed on at once. If the pump must wait, the caller polls it again with its own waker.
-        let is_sent = !is_stream
-            && pump
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_ready();
-        Ok(Started {
-            pending,
-            response,
-            pump: (!is_sent).then(|| Box::new(pump)),
-            written_before,
-        })
     }
 
     async fn call_oneway(&self, request: Request) -> Result<Response> {
@@ -286,23 +238,13 @@ impl GrpcConnection {
     }
 
     fn has_no_place(&self, path: &str) -> Status {
-        let max_calls = self.0.send.current_max_send_streams();
+        let max_calls = self.0.streams.send.current_max_send_streams();
         Status::deadline_exceeded(format!(
             "{path}: not sent within its deadline: the server takes {max_calls} calls at once on a connection, and there was no room \
              (the limit is its SETTINGS_MAX_CONCURRENT_STREAMS; a blixard-rpc server sets it by GrpcConfig::max_calls_per_connection)"
         ))
         .with_not_accepted()
     }
-}
-
-/// A call whose request was passed to `h2`.
-struct Started {
-    pending: PendingCall,
-    response: ResponseFuture,
-    /// Sends the remaining messages. Boxed, since most calls have none.
-    pump: Option<Box<Pump<Outbound>>>,
-    /// Bytes that the connection had written before the request.
-    written_before: usize,
 }
 
 /// The parts of a request that matter while it waits for a place. The request itself cannot be borrowed across an `await`, since its body
@@ -338,7 +280,7 @@ impl Dispatch for GrpcConnection {
 impl fmt::Debug for GrpcConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GrpcConnection")
-            .field("origin", &self.0.origin)
+            .field("origin", &self.0.streams.origin)
             .field("retired", &*self.0.retired.borrow())
             .finish_non_exhaustive()
     }
@@ -418,26 +360,11 @@ fn explained(error: Error, origin: &Origin) -> Error {
     format!("the response is not HTTP/2 ({error}); {hint}").into()
 }
 
-/// Task that sends the remaining requests of a call. Dropping it stops the task, and `h2` resets the stream.
-struct Sending(AbortHandle);
-
-impl Sending {
-    fn spawn(runtime: &Handle, mut pump: Box<Pump<Outbound>>) -> Self {
-        let sending = runtime.spawn(async move { poll_fn(|cx| pump.poll(cx)).await });
-        Self(sending.abort_handle())
-    }
-}
-
-impl Drop for Sending {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 /// State that the connection's task polls together with the connection.
 struct Monitor {
-    /// Detects that the connection accepts no new calls. `None` after that, or when the last clone of the connection was dropped.
-    probe: Option<SendRequest<Bytes>>,
+    /// Runs small calls, and detects that the connection accepts no new calls. `None` after that, or when the last clone of the connection
+    /// was dropped.
+    runner: Option<Runner>,
     receive_buffer: Arc<ReceiveBuffer>,
     /// Number of calls that the server accepts at once.
     max_calls: usize,
@@ -450,17 +377,17 @@ struct Monitor {
 
 impl Monitor {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        if self.probe.is_some() && Pin::new(&mut self.handles_dropped).poll(cx).is_ready() {
-            self.probe = None;
+        if self.runner.is_some() && Pin::new(&mut self.handles_dropped).poll(cx).is_ready() {
+            self.runner = None;
         }
-        if let Some(probe) = &mut self.probe
-            && let Poll::Ready(Err(error)) = probe.poll_ready(cx)
+        if let Some(runner) = &mut self.runner
+            && let Poll::Ready(Err(error)) = runner.streams.send.poll_ready(cx)
         {
-            self.probe = None;
+            self.runner = None;
             self.retire(&format!("takes no new calls: {error}"));
         }
-        if let Some(probe) = &self.probe {
-            let max_calls = probe.current_max_send_streams();
+        if let Some(runner) = &self.runner {
+            let max_calls = runner.streams.send.current_max_send_streams();
             if max_calls != self.max_calls {
                 self.max_calls = max_calls;
                 self.places.set_limit(for_most_calls(max_calls));
@@ -494,10 +421,15 @@ where
     let mut connection = pin!(connection);
     let mut windows = Windows::client();
     let mut turn = LastTurn::default();
+    let wakes = WakeFilter::new();
     let end = poll_fn(|cx| {
         ready!(turn.poll(cx, monitor.places.taken(), monitor.receive_buffer.traffic()));
+        wakes.pause();
+        if let Some(runner) = &mut monitor.runner {
+            runner.start();
+        }
         loop {
-            let polled = connection.as_mut().poll(cx);
+            let polled = connection.as_mut().poll(&mut wakes.context(cx));
             monitor.receive_buffer.buffer_pending();
             let set = |window_bytes| connection.set_initial_window_size(window_bytes).is_ok();
             windows.fit(&monitor.receive_buffer, cx, set);
@@ -507,14 +439,24 @@ where
                     Err(error) => format!("was lost: {error}"),
                 });
             }
-            let had_probe = monitor.probe.is_some();
+            let had_runner = monitor.runner.is_some();
             if let Poll::Ready(status) = monitor.poll(cx) {
                 return Poll::Ready(format!("was given up: {}", status.message()));
             }
-            // `probe` may have been the last handle that kept the connection open. Then the next poll closes it.
-            if monitor.probe.is_some() == had_probe {
+            let Some(runner) = &mut monitor.runner else {
+                // The runner may have had the last handle that kept the connection open. Then the next poll closes it.
+                if had_runner {
+                    continue;
+                }
                 return Poll::Pending;
+            };
+            if runner.finish(|| wakes.pause()) {
+                continue;
             }
+            if runner.poll_more(cx).is_ready() {
+                turn.again(cx);
+            }
+            return Poll::Pending;
         }
     })
     .await;

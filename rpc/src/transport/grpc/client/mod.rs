@@ -3,10 +3,12 @@
 mod call;
 mod connection;
 mod connector;
+mod handover;
 mod happy_eyeballs;
 mod oneway;
 mod pins;
 mod refusals;
+mod streams;
 mod tower;
 
 pub use self::{

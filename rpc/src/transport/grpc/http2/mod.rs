@@ -14,11 +14,11 @@ mod windows;
 pub(super) use self::{
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
-    receive_buffer::{Metered, ReceiveBuffer},
+    receive_buffer::{Metered, ReceiveBuffer, lock},
     settings::{client_builder, server_builder},
     stream::{MayStall, Pump, RecvBody},
     traffic::ClientSocket,
-    turn::LastTurn,
+    turn::{CALLS_PER_WRITE, LastTurn},
     wake_filter::WakeFilter,
     windows::Windows,
 };

@@ -74,15 +74,16 @@ impl ReceiveBuffer {
         self.held_bytes.store(held_bytes, Ordering::Relaxed);
     }
 
-    /// Adds a stream whose reader may pause. `reader` is the waker of a reader that already waits.
+    /// Adds a stream whose reader may pause, with the `chunks` that were already taken out of it. `reader` is the waker of a reader that already waits.
     pub(crate) fn add(
         &self,
         stream: RecvStream,
+        chunks: VecDeque<Bytes>,
         reader: Option<Waker>,
     ) -> Arc<Mutex<BufferedStream>> {
         let buffered = Arc::new(Mutex::new(BufferedStream {
             stream,
-            chunks: VecDeque::new(),
+            chunks,
             small: BytesMut::new(),
             reader,
         }));

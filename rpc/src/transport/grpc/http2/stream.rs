@@ -1,6 +1,7 @@
 //! HTTP/2 streams as HTTP bodies: [`RecvBody`] receives a body, and [`Pump`] sends a body.
 
 use std::{
+    collections::VecDeque,
     error::Error as StdError,
     mem,
     pin::Pin,
@@ -10,6 +11,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use h2::{Reason, RecvStream, SendStream};
+use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame};
 
 use super::receive_buffer::{BufferedStream, ReceiveBuffer, lock};
@@ -33,11 +35,40 @@ enum Incoming {
 pub(crate) trait MayStall {
     /// Announces that the reader may pause from now on. The default implementation does nothing.
     fn may_stall(&mut self) {}
+
+    /// Takes a body that is one chunk and trailers, if both have arrived and `accepts` accepts the chunk. Otherwise the body stays unread.
+    /// The default implementation takes nothing.
+    fn take_with_trailers(
+        &mut self,
+        _accepts: impl FnOnce(&[u8]) -> bool,
+    ) -> Option<(Bytes, HeaderMap)> {
+        None
+    }
 }
 
 impl MayStall for RecvBody {
     fn may_stall(&mut self) {
         self.buffer(None);
+    }
+
+    #[inline]
+    fn take_with_trailers(
+        &mut self,
+        accepts: impl FnOnce(&[u8]) -> bool,
+    ) -> Option<(Bytes, HeaderMap)> {
+        let Incoming::Direct(stream) = &mut self.stream else {
+            return None;
+        };
+        let chunk = arrived_chunk(stream)?;
+        if accepts(&chunk)
+            && let Poll::Ready(Ok(Some(trailers))) =
+                stream.poll_trailers(&mut Context::from_waker(Waker::noop()))
+        {
+            release(stream, &chunk);
+            return Some((chunk, trailers));
+        }
+        self.put_back([Some(chunk), None]);
+        None
     }
 }
 
@@ -62,12 +93,45 @@ impl RecvBody {
         }
     }
 
+    /// Takes the body if it has arrived completely, is a single chunk, and `accepts` accepts it. Otherwise the body stays unread.
+    #[inline]
+    pub(crate) fn take_only_chunk(&mut self, accepts: impl FnOnce(&[u8]) -> bool) -> Option<Bytes> {
+        let Incoming::Direct(stream) = &mut self.stream else {
+            return None;
+        };
+        let first = arrived_chunk(stream)?;
+        let mut second = None;
+        if accepts(&first) {
+            // tonic ends its requests with an empty frame.
+            let ends = stream.is_end_stream() || {
+                second = arrived_chunk(stream);
+                second.as_ref().is_some_and(Bytes::is_empty) && stream.is_end_stream()
+            };
+            if ends {
+                release(stream, &first);
+                return Some(first);
+            }
+        }
+        self.put_back([Some(first), second]);
+        None
+    }
+
+    /// Stores chunks that were taken out of `h2` for the reader.
+    fn put_back(&mut self, chunks: [Option<Bytes>; 2]) {
+        if let Incoming::Direct(stream) = mem::replace(&mut self.stream, Incoming::Moving) {
+            let chunks = chunks.into_iter().flatten().collect();
+            self.stream = Incoming::Buffered(self.receive_buffer.add(stream, chunks, None));
+        }
+    }
+
     fn buffer(&mut self, reader: Option<&Waker>) {
         self.stream = match mem::replace(&mut self.stream, Incoming::Moving) {
             Incoming::Direct(stream) if stream.is_end_stream() => Incoming::Direct(stream),
-            Incoming::Direct(stream) => {
-                Incoming::Buffered(self.receive_buffer.add(stream, reader.cloned()))
-            }
+            Incoming::Direct(stream) => Incoming::Buffered(self.receive_buffer.add(
+                stream,
+                VecDeque::new(),
+                reader.cloned(),
+            )),
             other => other,
         };
     }
@@ -141,11 +205,23 @@ fn poll_stream(
     })
 }
 
+/// Takes the next chunk if it has arrived. `h2` reports an error of the stream again in the next poll.
+fn arrived_chunk(stream: &mut RecvStream) -> Option<Bytes> {
+    match stream.poll_data(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(Some(Ok(chunk))) => Some(chunk),
+        _ => None,
+    }
+}
+
 /// Returns a chunk as a frame, and allows the peer to send the same number of bytes again.
 fn read(stream: &mut RecvStream, chunk: Bytes) -> Frame<Bytes> {
+    release(stream, &chunk);
+    Frame::data(chunk)
+}
+
+fn release(stream: &mut RecvStream, chunk: &[u8]) {
     // Fails if the stream has ended, and then no window is needed.
     let _ = stream.flow_control().release_capacity(chunk.len());
-    Frame::data(chunk)
 }
 
 /// Maximum size of a first chunk that is passed to `h2` without waiting for flow-control capacity. A chunk that has to wait

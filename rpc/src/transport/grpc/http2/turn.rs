@@ -34,10 +34,20 @@ impl LastTurn {
         if mem::take(&mut self.has_yielded) || calls <= 1 || is_bulk {
             return Poll::Ready(());
         }
+        self.again(cx);
+        Poll::Pending
+    }
+
+    /// Wakes the task after the other tasks that are ready.
+    pub(crate) fn again(&mut self, cx: &mut Context<'_>) {
         self.has_yielded = true;
-        pin!(yield_now()).poll(cx)
+        let _ = pin!(yield_now()).poll(cx);
     }
 }
+
+/// Maximum number of requests or responses that a connection creates before it writes them. The peer works on them while this side creates
+/// the next ones.
+pub(crate) const CALLS_PER_WRITE: usize = 20;
 
 /// Bytes per call and turn from which on packets are full without a delay.
 const BULK_BYTES: usize = 8 * 1024;

@@ -482,9 +482,7 @@ where
             (None, None) if self.inbound.has_stopped => Err(Status::internal(format!(
                 "{call}: the server reset the stream (NO_ERROR) and sent no status"
             ))),
-            (None, None) => Err(Status::unknown(format!(
-                "{call}: the responses ended without a status"
-            ))),
+            (None, None) => Err(status::missing(call)),
         }
     }
 }

@@ -17,6 +17,7 @@ pub use self::{
     status::MAX_DETAILS_HEADER_BYTES,
 };
 pub(super) use self::{
+    frame::{PREFIX_BYTES, framed, is_one_message},
     inbound::{Inbound, Next, Requests, Responses},
-    outbound::{Cancelled, Outbound, Side},
+    outbound::{COPIED_BYTES, Cancelled, Outbound, Side},
 };

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Maximum size of messages that are copied into a shared chunk. Larger messages are sent without copying.
-const COPIED_BYTES: usize = 16 * 1024;
+pub(crate) const COPIED_BYTES: usize = 16 * 1024;
 
 /// Size from which on a chunk takes no further message.
 const CHUNK_BYTES: usize = 32 * 1024;

@@ -53,6 +53,11 @@ pub(crate) fn ok(metadata: &Metadata) -> HeaderMap {
     trailers
 }
 
+/// Returns the status of a call whose server has ended the responses without one.
+pub(crate) fn missing(call: CallContext<'_>) -> Status {
+    Status::unknown(format!("{call}: the responses ended without a status"))
+}
+
 /// Adds a status to a header block: the trailers of a call, or the headers of a response without messages.
 ///
 /// The error code must always reach the client. Therefore a message over its limit is truncated, metadata and details over their limits are

@@ -13,9 +13,8 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, future::lazy};
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, StatusCode,
+    HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, StatusCode, Uri,
     header::{ACCEPT, ALLOW, CONTENT_TYPE},
-    request::Parts,
     uri::PathAndQuery,
 };
 use http_body::Body as HttpBody;
@@ -25,6 +24,7 @@ use crate::{
     call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
     codec::Codec,
     dispatch::Dispatch,
+    metadata::Metadata,
     method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
     quota::{Account, Quota},
     status::{Result, Status},
@@ -155,7 +155,7 @@ where
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     let (parts, body) = request.into_parts();
-    match content_type(&parts) {
+    match content_type(&parts.method, &parts.headers) {
         ContentType::Grpc => {}
         ContentType::OtherCodec(name) => {
             let message = format!("the server accepts only protobuf messages, not {name:?}");
@@ -171,8 +171,8 @@ where
     if let Some(status) = refusal {
         return Err(refused(&status).into());
     }
-    let call = match Incoming::read(dispatch, options, &parts, peer) {
-        Ok(call) => call,
+    let head = match Head::read(dispatch, options, &parts.uri, &parts.headers) {
+        Ok(head) => head,
         Err(Refusal::Status(status)) => return Err(refused(&status).into()),
         Err(Refusal::Encoding(status)) => {
             let mut response = refused(&status);
@@ -186,11 +186,8 @@ where
             return Err(response.into());
         }
     };
-    let Incoming {
-        mut request,
-        encoding,
-        limit_bytes,
-    } = call;
+    let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
+    let mut request = head.into_request(peer, Body::empty());
     let responses = options.response_encoding(headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING));
     request.compression = (encoding.is_some() || responses.is_some()).then(Arc::default);
     let reply = Reply {
@@ -226,7 +223,7 @@ where
 }
 
 /// The properties of a call that its response depends on.
-struct Reply<'a> {
+pub(super) struct Reply<'a> {
     method: Method,
     deadline: Option<Instant>,
     encoding: Option<Encoding>,
@@ -236,7 +233,18 @@ struct Reply<'a> {
 }
 
 impl Reply<'_> {
-    fn with(self, answered: Result<Response>) -> http::Response<Outbound> {
+    /// Returns the properties of a call without compression.
+    pub(super) const fn plain(method: Method, deadline: Option<Instant>) -> Self {
+        Self {
+            method,
+            deadline,
+            encoding: None,
+            compression: None,
+            accepted: None,
+        }
+    }
+
+    pub(super) fn with(self, answered: Result<Response>) -> http::Response<Outbound> {
         let mut response = match answered {
             Ok(Response { metadata, body }) => {
                 let body = Outbound::new(body, self.method, self.encoding, Side::Server)
@@ -295,9 +303,13 @@ pub(super) fn dispatched<D: Dispatch>(
     })
 }
 
-/// A call with the information from its headers.
-pub(super) struct Incoming {
-    pub(super) request: Request,
+/// The information in the headers of a call.
+pub(super) struct Head {
+    pub(super) method: Method,
+    /// The deadline that the caller has sent.
+    pub(super) deadline: Option<Instant>,
+    metadata: Metadata,
+    priority: Priority,
     pub(super) encoding: Option<Encoding>,
     pub(super) limit_bytes: usize,
 }
@@ -314,19 +326,20 @@ impl From<Status> for Refusal {
     }
 }
 
-impl Incoming {
+impl Head {
+    #[inline]
     pub(super) fn read<D: Dispatch>(
         dispatch: &D,
         options: &MessageOptions,
-        parts: &Parts,
-        peer: Peer,
+        uri: &Uri,
+        block: &HeaderMap,
     ) -> Result<Self, Refusal> {
         // Includes the query, since a path with a query does not name a method.
-        let path = parts.uri.path_and_query().map_or("", PathAndQuery::as_str);
+        let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
         let known = dispatch.resolve(path);
         let method = known.map_or_else(|| Method::Path(path.into()), Method::Known);
-        let deadline = deadline(&parts.headers, &method)?;
-        let encoding = headers::find(&parts.headers, &GRPC_ENCODING);
+        let deadline = deadline(block, &method)?;
+        let encoding = headers::find(block, &GRPC_ENCODING);
         let encoding = match encoding.map(HeaderValue::as_bytes) {
             None | Some(b"identity") => None,
             Some(name) => Some(encoding::find(name, &options.accept).ok_or_else(|| {
@@ -342,21 +355,34 @@ impl Incoming {
             })?),
         };
         let metadata =
-            headers::read(&parts.headers).map_err(|unreadable| unreadable.status(method.path()))?;
+            headers::read(block).map_err(|unreadable| unreadable.status(method.path()))?;
         check_metadata(&metadata, method.path(), "request")?;
-        let priority = headers::find(&parts.headers, &PRIORITY)
+        let priority = headers::find(block, &PRIORITY)
             .and_then(|value| priority(value.as_bytes()))
             .or_else(|| known.map(|known| known.priority))
             .unwrap_or_default();
         let limit_bytes = known.map_or(MAX_MESSAGE_BYTES, |known| known.message_limit_bytes());
-        let mut request = Request {
+        Ok(Self {
             method,
-            codec: Codec::Protobuf,
-            metadata,
             deadline,
+            metadata,
             priority,
+            encoding,
+            limit_bytes: limit_bytes.min(options.max_message_bytes),
+        })
+    }
+
+    #[inline]
+    pub(super) fn into_request(self, peer: Peer, body: Body) -> Request {
+        let known = self.method.descriptor();
+        let mut request = Request {
+            method: self.method,
+            codec: Codec::Protobuf,
+            metadata: self.metadata,
+            deadline: self.deadline,
+            priority: self.priority,
             peer,
-            body: Body::empty(),
+            body,
             recall: None,
             has_own_deadline: false,
             compression: None,
@@ -366,11 +392,7 @@ impl Incoming {
             // Resolved here rather than by the router, since the method's deadline also limits the time for sending the response.
             request.resolve_to(known);
         }
-        Ok(Self {
-            request,
-            encoding,
-            limit_bytes: limit_bytes.min(options.max_message_bytes),
-        })
+        request
     }
 }
 
@@ -406,17 +428,26 @@ enum ContentType {
     NotGrpc(StatusCode, HeaderName, HeaderValue),
 }
 
-fn content_type(parts: &Parts) -> ContentType {
+/// Returns whether a request is a gRPC call whose responses are not compressed.
+#[inline]
+pub(super) fn is_plain_grpc<B>(request: &http::Request<B>, options: &MessageOptions) -> bool {
+    let block = request.headers();
+    let accepted = headers::find(block, &GRPC_ACCEPT_ENCODING);
+    matches!(content_type(request.method(), block), ContentType::Grpc)
+        && options.response_encoding(accepted).is_none()
+}
+
+fn content_type(method: &HttpMethod, block: &HeaderMap) -> ContentType {
     let not_grpc = ContentType::NotGrpc(
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
         ACCEPT,
         headers::CONTENT_TYPE,
     );
-    let value = parts.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let value = headers::find(block, &CONTENT_TYPE).map(HeaderValue::as_bytes);
     let Some(rest) = value.and_then(|value| value.strip_prefix(b"application/grpc")) else {
         return not_grpc;
     };
-    if parts.method != HttpMethod::POST {
+    if method != HttpMethod::POST {
         let post = HeaderValue::from_static("POST");
         return ContentType::NotGrpc(StatusCode::METHOD_NOT_ALLOWED, ALLOW, post);
     }

@@ -163,7 +163,8 @@ impl ConnectionContext {
         self.answer_grpc(refusal, request)
     }
 
-    fn tonic_service<B>(&self, request: &http::Request<B>) -> Option<&dyn TonicService> {
+    /// Returns the service of tonic that a request is for.
+    pub(super) fn tonic_service<B>(&self, request: &http::Request<B>) -> Option<&dyn TonicService> {
         let services = &self.shared.tonic_services;
         if services.is_empty() {
             return None;
@@ -240,7 +241,7 @@ impl ConnectionContext {
             router, options, ..
         } = &*self.shared;
         let (accounts, peer) = (Some(&*self.accounts), self.peer.clone());
-        answer(router, options, accounts, peer, refusal, request)
+        answer(&**router, options, accounts, peer, refusal, request)
             .map(|response| response.map(ResponseBody::Router))
             .right_future()
     }

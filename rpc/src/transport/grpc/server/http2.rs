@@ -1,10 +1,10 @@
-//! Serves HTTP/2 connections: accepts their calls, drains and closes them. The module `connection` creates the responses.
+//! Serves HTTP/2 connections: accepts their calls, drains and closes them. The modules `unary` and `respond` run the calls.
 
 use std::{
     collections::VecDeque,
-    future::{Future, poll_fn},
+    future::poll_fn,
     io,
-    pin::{Pin, pin},
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -17,30 +17,29 @@ use h2::{
     Reason,
     server::{Connection, SendResponse},
 };
-use http_body::Body as _;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::oneshot,
-    time::{Instant, Sleep, sleep_until, timeout},
+    time::{sleep_until, timeout},
 };
 
 use super::{
-    call::refused,
-    connection::{
-        ConnectionContext, ResponseBody, UNKNOWN_PEER, grace_period_over, response_not_read,
-    },
-    in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
+    connection::{ConnectionContext, UNKNOWN_PEER},
+    in_flight::Chunk,
+    respond::{serve_call, start},
     shutdown::{ConnectionShutdown, NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
+    unary::Unary,
 };
 use crate::{
     call::Peer,
+    server::Shortcuts,
     transport::grpc::{
         admission::farewell,
         config::GrpcConfig,
         http2::{
-            Gather, KeepAliveMonitor, LastTurn, Metered, Pump, ReceiveBuffer, RecvBody, WakeFilter,
-            Windows, server_builder,
+            CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer, RecvBody,
+            WakeFilter, Windows, server_builder,
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
     },
@@ -127,6 +126,7 @@ where
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
+    let mut shortcuts = Shortcuts::default();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let cx = &mut wakes.context(cx);
@@ -153,7 +153,7 @@ where
                     receive_buffer.traffic()
                 ));
             }
-            while batch.len() < MAX_BATCH_CALLS {
+            while batch.len() < CALLS_PER_WRITE {
                 match poll_accept(cx) {
                     Poll::Ready(Some(Ok((request, respond)))) => {
                         let is_newest = receive_buffer
@@ -178,7 +178,7 @@ where
                 Some(Ok(())) => {
                     // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
                     wakes.pause();
-                    start_batch(&mut batch, &connection, &mut shutdown).await;
+                    start_batch(&mut batch, &connection, &mut shutdown, &mut shortcuts);
                 }
                 Some(Err(error)) => {
                     broke(&connection, &error);
@@ -218,21 +218,24 @@ where
 }
 
 /// Starts calls until their responses should be written.
-async fn start_batch(
+fn start_batch(
     batch: &mut VecDeque<(http::Request<RecvBody>, SendResponse<Chunk>)>,
     connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
+    shortcuts: &mut Shortcuts,
 ) {
     let (begun, accounts) = (std::time::Instant::now(), &connection.accounts);
-    while let Some((request, respond)) = batch.pop_front() {
-        let call = Box::pin(serve_call(Arc::clone(connection), request, respond));
+    while let Some((mut request, respond)) = batch.pop_front() {
         if let Some(until) = shutdown.on_call() {
+            let call = serve_call(Arc::clone(connection), request, respond);
             tokio::spawn(async move {
                 sleep_until(until).await;
                 call.await;
             });
+        } else if let Some(unary) = Unary::read(connection, &mut request) {
+            unary.start(connection, shortcuts, respond);
         } else {
-            start(call).await;
+            start(serve_call(Arc::clone(connection), request, respond));
         }
         // A large response is written before the next one is created, which can then reuse its memory.
         let is_large = connection.has_large_response.swap(false, Ordering::Relaxed);
@@ -246,9 +249,6 @@ async fn start_batch(
 
 /// Time after which completed responses no longer wait for the other handlers of their batch.
 const MAX_BATCH_TIME: Duration = Duration::from_millis(1);
-
-/// Maximum number of calls that are started before the first of their responses is written.
-const MAX_BATCH_CALLS: usize = 32;
 
 /// Logs the error of a connection, as a warning if the client exceeded a limit.
 fn broke(connection: &ConnectionContext, error: &h2::Error) {
@@ -264,147 +264,6 @@ fn broke(connection: &ConnectionContext, error: &h2::Error) {
              GrpcConfig::max_calls_per_connection allows, or sent a flood of frames or headers"
         );
     }
-}
-
-/// Polls a call once in the current task, and spawns a task only if the call is not complete. Most calls complete immediately.
-async fn start(mut call: Pin<Box<impl Future<Output = ()> + Send + 'static>>) {
-    if poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx)))
-        .await
-        .is_pending()
-    {
-        tokio::spawn(call);
-    }
-}
-
-async fn serve_call(
-    connection: Arc<ConnectionContext>,
-    request: http::Request<RecvBody>,
-    mut respond: SendResponse<Chunk>,
-) {
-    if connection.is_aborted() {
-        // The call was not started, so the client may retry it on another connection.
-        respond.send_reset(Reason::REFUSED_STREAM);
-        return;
-    }
-    // The place is held until the response was sent.
-    let (call, refusal) = InFlight::begin(&connection, request.uri().path());
-    let mut is_aborted = false;
-    let mut sending = {
-        let mut answer = pin!(connection.answer(refusal, request));
-        let mut abort = pin!(connection.aborted());
-        poll_fn(|cx| {
-            if let Poll::Ready(response) = answer.as_mut().poll(cx) {
-                return Poll::Ready(send_head(&mut respond, response, &call));
-            }
-            if respond.poll_reset(cx).is_pending() {
-                ready!(abort.as_mut().poll(cx));
-                is_aborted = true;
-            }
-            // Returning drops the handler.
-            Poll::Ready(None)
-        })
-        .await
-    };
-    if is_aborted {
-        // Sent after the handler was dropped, so that a retry cannot overtake the clean-up of the handler.
-        let response = refused(&grace_period_over()).map(ResponseBody::Router);
-        sending = send_head(&mut respond, response, &call);
-    }
-    if let Some((pump, deadline)) = &mut sending {
-        send(&connection, pump, *deadline, &call).await;
-    }
-}
-
-/// Sends the head of a response. Returns the pump and the deadline of the body, if a body follows.
-fn send_head(
-    respond: &mut SendResponse<Chunk>,
-    response: http::Response<ResponseBody>,
-    call: &Arc<InFlight>,
-) -> Option<(Pump<Recorded>, Option<Instant>)> {
-    let (head, body) = response.into_parts();
-    let ends = body.is_end_stream();
-    match respond.send_response(http::Response::from_parts(head, ()), ends) {
-        Ok(_) if ends => None,
-        Ok(stream) => {
-            let deadline = body.deadline();
-            Some((
-                Pump::new(stream, Recorded::new(body, Arc::clone(call))),
-                deadline,
-            ))
-        }
-        Err(error) => {
-            tracing::debug!(%error, "a response cannot be sent");
-            respond.send_reset(Reason::INTERNAL_ERROR);
-            None
-        }
-    }
-}
-
-/// Sends the body of a response. At the deadline of the call, the handler ends even if the client does not read. A client that still reads,
-/// but more slowly than the handler produces messages, receives a status. Otherwise the stream is reset shortly after.
-///
-/// The stream is also reset if the client does not read and the server has no memory left for unread responses.
-async fn send(
-    connection: &ConnectionContext,
-    pump: &mut Pump<Recorded>,
-    deadline: Option<Instant>,
-    call: &Arc<InFlight>,
-) {
-    let mut late: Option<Pin<Box<Sleep>>> = None;
-    let mut is_late = false;
-    let mut is_passed = false;
-    let mut unread = None;
-    let mut abort = pin!(connection.aborted());
-    let mut is_aborted = false;
-    poll_fn(|cx| {
-        loop {
-            if !is_passed && pump.poll(cx).is_ready() {
-                is_passed = true;
-                pump.body_mut().end();
-            }
-            if is_passed && call.poll_sent(cx).is_ready() {
-                return Poll::Ready(());
-            }
-            if unread.is_none() && (is_passed || pump.is_blocked()) {
-                connection.has_large_response.store(true, Ordering::Relaxed);
-                unread = Some(Box::pin(unread_over_limit(Arc::downgrade(call))));
-            }
-            if let Some(unread) = &mut unread
-                && let Poll::Ready(limit) = unread.as_mut().poll(cx)
-            {
-                connection.report_unread(limit);
-                pump.reset(Reason::ENHANCE_YOUR_CALM);
-                return Poll::Ready(());
-            }
-            if is_passed {
-                return Poll::Pending;
-            }
-            // The body enforces the deadline itself while it is polled.
-            if pump.is_blocked()
-                && let Some(deadline) = deadline
-            {
-                let late = late.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
-                if late.as_mut().poll(cx).is_ready() {
-                    if is_late {
-                        pump.reset(Reason::CANCEL);
-                        return Poll::Ready(());
-                    }
-                    is_late = true;
-                    late.as_mut().reset(Instant::now() + LINGER);
-                    // Ends the handler. The chunk that waits for room contains the rest of a message, so it is still sent before the
-                    // status.
-                    pump.body_mut().abort(response_not_read());
-                    continue;
-                }
-            }
-            if is_aborted || abort.as_mut().poll(cx).is_pending() {
-                return Poll::Pending;
-            }
-            is_aborted = true;
-            pump.body_mut().abort(grace_period_over());
-        }
-    })
-    .await;
 }
 
 #[cfg(test)]

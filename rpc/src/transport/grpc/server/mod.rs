@@ -11,10 +11,12 @@ mod http1;
 mod http2;
 mod in_flight;
 mod listener;
+mod respond;
 mod shutdown;
 mod state;
 mod tonic_service;
 mod tower;
+mod unary;
 #[cfg(feature = "grpc-web")]
 mod web;
 

@@ -19,7 +19,7 @@ use crate::{
 
 /// State that the connections of a server share.
 pub(crate) struct ServerState {
-    pub(crate) router: Router,
+    pub(crate) router: Arc<Router>,
     pub(crate) options: MessageOptions,
     pub(crate) tonic_services: HashMap<&'static str, Box<dyn TonicService>>,
     pub(crate) config: GrpcConfig,
@@ -59,7 +59,7 @@ impl ServerState {
         let inbound_bytes = Arc::clone(options.inbound_bytes());
         Self {
             clients: Clients::new(&config, Arc::clone(places.quota()), inbound_bytes),
-            router,
+            router: Arc::new(router),
             options,
             tonic_services,
             config,

@@ -27,7 +27,7 @@ use crate::{
         http2::MayStall,
         protocol::{Inbound, headers::is_grpc},
         server::{
-            call::{Incoming, MessageOptions, Refusal, dispatched, is_critical},
+            call::{Head, MessageOptions, Refusal, dispatched, is_critical},
             web::Origins,
         },
     },
@@ -106,12 +106,10 @@ impl Server<'_> {
             .remove(format.accept_encoding())
             .or_else(|| parts.headers.get(format.content_encoding()).cloned());
         translate(&mut parts.headers, format)?;
-        let Incoming {
-            mut request,
-            encoding,
-            limit_bytes,
-        } = Incoming::read(self.router, self.options, &parts, self.peer.clone())
+        let head = Head::read(self.router, self.options, &parts.uri, &parts.headers)
             .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
+        let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
+        let mut request = head.into_request(self.peer.clone(), Body::empty());
 
         let known = request.method.descriptor();
         let described = Expiry::of_handler(&request)?

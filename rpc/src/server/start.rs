@@ -11,26 +11,25 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    call::{Request, Response},
+    call::{Request, Response, check_size},
     dispatch::{BoxFuture, Direct, Dispatch},
-    link::limits::check_size,
-    method::MethodDescriptor,
+    method::{MAX_MESSAGE_BYTES, MethodDescriptor},
     status::{Result, Status},
     wire,
 };
 
 /// Future of one call in the `Dispatch`. `None` after the call has ended or panicked.
-pub(super) struct HandlerFuture(Option<BoxFuture<'static, Result<Response>>>);
+pub(crate) struct HandlerFuture(Option<BoxFuture<'static, Result<Response>>>);
 
 impl HandlerFuture {
     /// Passes the request to the `Dispatch`, which may panic before it returns a future.
-    pub(super) fn new<D: Dispatch>(dispatch: &Arc<D>, request: Request) -> Self {
+    pub(crate) fn new<D: Dispatch>(dispatch: &Arc<D>, request: Request) -> Self {
         Self(catch_unwind(AssertUnwindSafe(|| dispatch.dispatch_owned(request))).ok())
     }
 
     /// Polls the call for the first time. Many handlers never wait. A handler that waits becomes a task, which polls it again immediately and
     /// registers its own waker. A wake-up before that poll can therefore be ignored.
-    pub(super) fn start(mut self) -> Started {
+    pub(crate) fn start(mut self) -> Started {
         match Pin::new(&mut self).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => Started::Done(result),
             Poll::Pending => Started::Waits(self),
@@ -69,21 +68,21 @@ impl Future for HandlerFuture {
 }
 
 /// A call after its first poll.
-pub(super) enum Started {
+pub(crate) enum Started {
     Done(Result<Response>),
     Waits(HandlerFuture),
 }
 
-/// Shortcuts to the handlers of the methods that a lane has called last.
+/// Shortcuts to the handlers of the methods that a lane or a gRPC connection has called last.
 #[derive(Default)]
-pub(super) struct Shortcuts([Option<Shortcut>; SHORTCUTS]);
+pub(crate) struct Shortcuts([Option<Shortcut>; SHORTCUTS]);
 
 type Shortcut = (&'static MethodDescriptor, Pin<Box<dyn Direct>>);
 
 impl Shortcuts {
     /// Starts a call like [`HandlerFuture::start`], and returns it with its deadline. Returns `None` if the call needs a [`Request`].
     #[inline]
-    pub(super) fn start(
+    pub(crate) fn start(
         &mut self,
         dispatch: &impl Dispatch,
         method: &'static MethodDescriptor,
@@ -130,15 +129,10 @@ fn check_response(response: &Response) -> Result<()> {
         ));
     }
     match response.body.as_one() {
-        Some(message) => check_size(message),
+        Some(message) => check_size(message.len(), MAX_MESSAGE_BYTES, "the response"),
         None => Ok(()),
     }
 }
 
-/// Returns the status of a call whose trailing metadata exceeds the limits.
-pub(super) fn too_many_trailers() -> Status {
-    Status::internal("the handler set more trailing metadata than a response can carry")
-}
-
-/// Number of shortcuts of a lane. Methods whose indexes differ by a multiple of it replace each other.
+/// Number of shortcuts of a lane or a connection. Methods whose indexes differ by a multiple of it replace each other.
 const SHORTCUTS: usize = 8;

@@ -1,0 +1,153 @@
+//! [`Streams`]: runs calls on the streams of an HTTP/2 connection.
+
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
+};
+
+use bytes::Bytes;
+use h2::{
+    SendStream,
+    client::{ResponseFuture, SendRequest},
+};
+use tokio::{runtime::Handle, task::AbortHandle};
+
+use super::call::{MessageOptions, Origin, PendingCall, encode_head, encode_request};
+use crate::{
+    call::{Request, Response},
+    status::Result,
+    transport::grpc::{
+        http2::{Pump, ReceiveBuffer, RecvBody},
+        protocol::{
+            Outbound, framed,
+            status::{self, Sent},
+        },
+    },
+};
+
+/// The handle of `h2` that opens streams, with the settings of the calls. The connection stays open while a clone exists.
+#[derive(Clone)]
+pub(super) struct Streams {
+    pub(super) send: SendRequest<Bytes>,
+    pub(super) receive_buffer: Arc<ReceiveBuffer>,
+    pub(super) origin: Origin,
+    pub(super) options: Arc<MessageOptions>,
+    pub(super) runtime: Handle,
+}
+
+impl Streams {
+    /// Makes a call of any shape. `guard` is dropped when the response was read or dropped.
+    pub(super) async fn call(
+        &self,
+        request: Request,
+        guard: impl Send + Unpin + 'static,
+    ) -> Result<Response> {
+        let (mut started, mut pump) = self.start(request)?;
+        let head = poll_fn(|cx| {
+            pump.take_if(|pump| pump.poll(cx).is_ready());
+            self.poll_head(&mut started, cx)
+        })
+        .await?;
+        // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task.
+        let sending = pump.map(|pump| Sending::spawn(&self.runtime, pump));
+        started
+            .pending
+            .decode_response(head, (sending, guard))
+            .await
+    }
+
+    /// Passes a request to `h2`. Also returns the pump of the messages that have to wait, which is boxed because most calls have none.
+    fn start(&self, request: Request) -> Result<(Started, Option<Box<Pump<Outbound>>>)> {
+        let is_stream = request.body.is_stream();
+        let (request, pending) = encode_request(request, &self.options, &self.origin)?;
+        let (head, body) = request.into_parts();
+        let (started, stream) = self.open(http::Request::from_parts(head, ()), pending)?;
+        let mut pump = Pump::new(stream, body);
+        // A single small message is passed on at once. If the pump must wait, the caller polls it again with its own waker.
+        let is_sent = !is_stream
+            && pump
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_ready();
+        Ok((started, (!is_sent).then(|| Box::new(pump))))
+    }
+
+    /// Passes a request with one small message to `h2`, without compression.
+    pub(super) fn start_small(&self, request: &Request) -> Result<Started> {
+        let (head, pending) = encode_head(request, &self.options, &self.origin)?;
+        let message = framed(request.body.as_one().map_or(&[], |message| message));
+        let (started, mut stream) = self.open(head, pending)?;
+        // If the stream has ended already, its response contains the error.
+        let _ = stream.send_data(message, true);
+        Ok(started)
+    }
+
+    #[inline]
+    fn open(
+        &self,
+        head: http::Request<()>,
+        pending: PendingCall,
+    ) -> Result<(Started, SendStream<Bytes>)> {
+        let written_before = self.receive_buffer.traffic().written_bytes();
+        // Each clone of the handle can hold one waiting call. This clone is new and holds none, so it is ready without a call of
+        // `poll_ready`.
+        let (response, stream) = self
+            .send
+            .clone()
+            .send_request(head, false)
+            .map_err(|error| status::of_error(error, pending.path(), Sent::No))?;
+        let started = Started {
+            pending,
+            response,
+            written_before,
+        };
+        Ok((started, stream))
+    }
+
+    /// Polls for the head of the response to a call.
+    #[inline]
+    pub(super) fn poll_head(
+        &self,
+        started: &mut Started,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<http::Response<RecvBody>>> {
+        let traffic = self.receive_buffer.traffic();
+        Poll::Ready(match ready!(Pin::new(&mut started.response).poll(cx)) {
+            Ok(head) => Ok(head.map(|stream| RecvBody::response(stream, &self.receive_buffer))),
+            Err(error) => {
+                let sent = if traffic.is_unsent(&error, started.written_before) {
+                    Sent::No
+                } else {
+                    Sent::Maybe
+                };
+                let call = started.pending.path();
+                Err(status::of_error(traffic.explained(error), call, sent))
+            }
+        })
+    }
+}
+
+/// A call whose request was passed to `h2`.
+pub(super) struct Started {
+    pub(super) pending: PendingCall,
+    response: ResponseFuture,
+    /// Bytes that the connection had written before the request.
+    written_before: usize,
+}
+
+/// Task that sends the remaining requests of a call. Dropping it stops the task, and `h2` resets the stream.
+struct Sending(AbortHandle);
+
+impl Sending {
+    fn spawn(runtime: &Handle, mut pump: Box<Pump<Outbound>>) -> Self {
+        let sending = runtime.spawn(async move { poll_fn(|cx| pump.poll(cx)).await });
+        Self(sending.abort_handle())
+    }
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

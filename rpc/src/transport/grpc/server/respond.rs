@@ -1,0 +1,182 @@
+//! Runs a call on a stream of HTTP/2: waits for its response, and sends the response as fast as the client reads it.
+
+use std::{
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::{Arc, atomic::Ordering},
+    task::{Context, Poll, Waker, ready},
+};
+
+use h2::{Reason, server::SendResponse};
+use http_body::Body as _;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::{
+    call::refused,
+    connection::{ConnectionContext, ResponseBody, grace_period_over, response_not_read},
+    in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
+};
+use crate::transport::grpc::{
+    http2::{Pump, RecvBody},
+    socket::LINGER,
+};
+
+/// Polls a call once in the current task, and spawns a task only if the call is not complete. Most calls complete immediately.
+///
+/// The task polls the call again and registers its own waker, so an earlier wake-up can be ignored.
+pub(super) fn start(call: impl Future<Output = ()> + Send + 'static) {
+    let mut call = Box::pin(call);
+    let cx = &mut Context::from_waker(Waker::noop());
+    if call.as_mut().poll(cx).is_pending() {
+        tokio::spawn(call);
+    }
+}
+
+/// Runs a call of any kind.
+pub(super) async fn serve_call(
+    connection: Arc<ConnectionContext>,
+    request: http::Request<RecvBody>,
+    mut respond: SendResponse<Chunk>,
+) {
+    if connection.is_aborted() {
+        // The call was not started, so the client may retry it on another connection.
+        respond.send_reset(Reason::REFUSED_STREAM);
+        return;
+    }
+    // The place is held until the response was sent.
+    let (call, refusal) = InFlight::begin(&connection, request.uri().path());
+    // Boxed, so that a stream that lasts long does not keep the memory of this future.
+    let answer = Box::pin(connection.answer(refusal, request));
+    respond_with(Arc::clone(&connection), respond, call, answer).await;
+}
+
+/// Sends the response that `answer` returns. Drops `answer` if the client resets the stream, or if the server aborts its calls.
+pub(super) async fn respond_with(
+    connection: Arc<ConnectionContext>,
+    mut respond: SendResponse<Chunk>,
+    call: Arc<InFlight>,
+    answer: impl Future<Output = http::Response<ResponseBody>>,
+) {
+    let mut is_aborted = false;
+    let mut sending = {
+        let mut answer = pin!(answer);
+        let mut abort = pin!(connection.aborted());
+        poll_fn(|cx| {
+            if let Poll::Ready(response) = answer.as_mut().poll(cx) {
+                return Poll::Ready(send_head(&mut respond, response, &call));
+            }
+            if respond.poll_reset(cx).is_pending() {
+                ready!(abort.as_mut().poll(cx));
+                is_aborted = true;
+            }
+            // Returning drops the handler.
+            Poll::Ready(None)
+        })
+        .await
+    };
+    if is_aborted {
+        // Sent after the handler was dropped, so that a retry cannot overtake the clean-up of the handler.
+        let response = refused(&grace_period_over()).map(ResponseBody::Router);
+        sending = send_head(&mut respond, response, &call);
+    }
+    if let Some((pump, deadline)) = &mut sending {
+        send(&connection, pump, *deadline, &call).await;
+    }
+}
+
+/// Sends the head of a response. Returns the pump and the deadline of the body, if a body follows.
+fn send_head(
+    respond: &mut SendResponse<Chunk>,
+    response: http::Response<ResponseBody>,
+    call: &Arc<InFlight>,
+) -> Option<(Pump<Recorded>, Option<Instant>)> {
+    let (head, body) = response.into_parts();
+    let ends = body.is_end_stream();
+    match respond.send_response(http::Response::from_parts(head, ()), ends) {
+        Ok(_) if ends => None,
+        Ok(stream) => {
+            let deadline = body.deadline();
+            Some((
+                Pump::new(stream, Recorded::new(body, Arc::clone(call))),
+                deadline,
+            ))
+        }
+        Err(error) => {
+            cannot_send(respond, &error);
+            None
+        }
+    }
+}
+
+/// Resets a stream whose response `h2` has rejected.
+pub(super) fn cannot_send(respond: &mut SendResponse<Chunk>, error: &h2::Error) {
+    tracing::debug!(%error, "a response cannot be sent");
+    respond.send_reset(Reason::INTERNAL_ERROR);
+}
+
+/// Sends the body of a response. At the deadline of the call, the handler ends even if the client does not read. A client that still reads,
+/// but more slowly than the handler produces messages, receives a status. Otherwise the stream is reset shortly after.
+///
+/// The stream is also reset if the client does not read and the server has no memory left for unread responses.
+async fn send(
+    connection: &ConnectionContext,
+    pump: &mut Pump<Recorded>,
+    deadline: Option<Instant>,
+    call: &Arc<InFlight>,
+) {
+    let mut late: Option<Pin<Box<Sleep>>> = None;
+    let mut is_late = false;
+    let mut is_passed = false;
+    let mut unread = None;
+    let mut abort = pin!(connection.aborted());
+    let mut is_aborted = false;
+    poll_fn(|cx| {
+        loop {
+            if !is_passed && pump.poll(cx).is_ready() {
+                is_passed = true;
+                pump.body_mut().end();
+            }
+            if is_passed && call.poll_sent(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            if unread.is_none() && (is_passed || pump.is_blocked()) {
+                connection.has_large_response.store(true, Ordering::Relaxed);
+                unread = Some(Box::pin(unread_over_limit(Arc::downgrade(call))));
+            }
+            if let Some(unread) = &mut unread
+                && let Poll::Ready(limit) = unread.as_mut().poll(cx)
+            {
+                connection.report_unread(limit);
+                pump.reset(Reason::ENHANCE_YOUR_CALM);
+                return Poll::Ready(());
+            }
+            if is_passed {
+                return Poll::Pending;
+            }
+            // The body enforces the deadline itself while it is polled.
+            if pump.is_blocked()
+                && let Some(deadline) = deadline
+            {
+                let late = late.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+                if late.as_mut().poll(cx).is_ready() {
+                    if is_late {
+                        pump.reset(Reason::CANCEL);
+                        return Poll::Ready(());
+                    }
+                    is_late = true;
+                    late.as_mut().reset(Instant::now() + LINGER);
+                    // Ends the handler. The chunk that waits for room contains the rest of a message, so it is still sent before the
+                    // status.
+                    pump.body_mut().abort(response_not_read());
+                    continue;
+                }
+            }
+            if is_aborted || abort.as_mut().poll(cx).is_pending() {
+                return Poll::Pending;
+            }
+            is_aborted = true;
+            pump.body_mut().abort(grace_period_over());
+        }
+    })
+    .await;
+}

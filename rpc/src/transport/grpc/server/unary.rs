@@ -1,0 +1,137 @@
+//! [`Unary`]: starts unary calls whose request has arrived completely, and sends small responses at once.
+//!
+//! These calls need no body streams, and no task or boxed future unless their handler waits. All other calls, and all errors in headers,
+//! take the general path in the module `respond`.
+
+use std::{future::ready, mem, sync::Arc};
+
+use bytes::{Buf as _, Bytes};
+use futures_util::FutureExt as _;
+use h2::server::SendResponse;
+use http::header::CONTENT_TYPE;
+
+use super::{
+    call::{Head, Reply, is_plain_grpc, refused},
+    connection::{ConnectionContext, ResponseBody},
+    in_flight::{Chunk, InFlight},
+    respond::{cannot_send, respond_with, start},
+};
+use crate::{
+    call::{Body, Codec, Response},
+    method::Shape,
+    server::{HandlerFuture, Shortcuts, Started},
+    transport::grpc::{
+        http2::RecvBody,
+        protocol::{COPIED_BYTES, PREFIX_BYTES, framed, headers, is_one_message, status},
+    },
+    wire::metadata_fits,
+};
+
+/// A unary call without compression, with its request message.
+pub(super) struct Unary {
+    head: Head,
+    message: Bytes,
+}
+
+impl Unary {
+    /// Reads a call if this module can start it. Otherwise `request` is left unread.
+    #[inline]
+    pub(super) fn read(
+        connection: &ConnectionContext,
+        request: &mut http::Request<RecvBody>,
+    ) -> Option<Self> {
+        let shared = &connection.shared;
+        if !is_plain_grpc(request, &shared.options)
+            || connection.is_aborted()
+            || connection.tonic_service(request).is_some()
+        {
+            return None;
+        }
+        let (uri, headers) = (request.uri(), request.headers());
+        let head = Head::read(&*shared.router, &shared.options, uri, headers).ok()?;
+        if head.method.descriptor()?.shape != Shape::Unary || head.encoding.is_some() {
+            return None;
+        }
+        let is_whole = |chunk: &[u8]| is_one_message(chunk, head.limit_bytes);
+        let mut message = request.body_mut().take_only_chunk(is_whole)?;
+        message.advance(PREFIX_BYTES);
+        Some(Self { head, message })
+    }
+
+    /// Runs the handler until it waits, and sends its response if it has one.
+    #[inline]
+    pub(super) fn start(
+        self,
+        connection: &Arc<ConnectionContext>,
+        shortcuts: &mut Shortcuts,
+        mut respond: SendResponse<Chunk>,
+    ) {
+        let Self { head, mut message } = self;
+        let (router, method) = (&connection.shared.router, head.method.clone());
+        let (call, refusal) = InFlight::begin(connection, method.path());
+        if let Some(status) = refusal {
+            let answer = ready(refused(&status).map(ResponseBody::Router));
+            return start(respond_with(Arc::clone(connection), respond, call, answer));
+        }
+        let direct = method.descriptor().and_then(|method| {
+            shortcuts.start(&**router, method, |direct| {
+                direct.begin(Codec::Protobuf, mem::take(&mut message), head.deadline)
+            })
+        });
+        let (started, deadline) = direct.unwrap_or_else(|| {
+            let request = head.into_request(connection.peer.clone(), Body::one(message));
+            let deadline = request.deadline;
+            (HandlerFuture::new(router, request).start(), deadline)
+        });
+        let reply = move |result| {
+            let response = Reply::plain(method, deadline).with(result);
+            response.map(ResponseBody::Router)
+        };
+        let result = match started {
+            Started::Done(Ok(response)) => match send_small(&mut respond, response, &call) {
+                Some(response) => Ok(response),
+                None => return,
+            },
+            Started::Done(result) => result,
+            Started::Waits(handler) => {
+                let answer = handler.map(reply);
+                tokio::spawn(respond_with(Arc::clone(connection), respond, call, answer));
+                return;
+            }
+        };
+        let answer = ready(reply(result));
+        start(respond_with(Arc::clone(connection), respond, call, answer));
+    }
+}
+
+/// Passes a response to `h2` if it is one small message. Otherwise returns the response.
+#[inline]
+fn send_small(
+    respond: &mut SendResponse<Chunk>,
+    mut response: Response,
+    call: &Arc<InFlight>,
+) -> Option<Response> {
+    let message = response.body.as_one();
+    let Some(message) = message.filter(|message| PREFIX_BYTES + message.len() <= COPIED_BYTES)
+    else {
+        return Some(response);
+    };
+    let message = framed(message);
+    let trailers = response.body.take_trailers();
+    if !metadata_fits(&trailers) {
+        response.body = response.body.with_trailers(trailers);
+        return Some(response);
+    }
+    let mut head = http::Response::new(());
+    head.headers_mut()
+        .insert(CONTENT_TYPE, headers::CONTENT_TYPE);
+    headers::write(&response.metadata, head.headers_mut());
+    let sent = respond.send_response(head, false).and_then(|mut stream| {
+        stream.send_data(Chunk::new(message, call), false)?;
+        stream.send_trailers(status::ok(&trailers))
+    });
+    if let Err(error) = sent {
+        cannot_send(respond, &error);
+    }
+    None
+}
