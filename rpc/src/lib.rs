@@ -133,6 +133,7 @@ mod block_on;
 mod explain;
 #[cfg(any(feature = "iroh", all(feature = "config", feature = "grpc-tls")))]
 mod key_file;
+mod padded;
 mod places;
 #[cfg_attr(
     not(all(feature = "iroh", feature = "grpc")),

@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{call::Codec, status::Status, wire::RequestId};
+use crate::{call::Codec, padded::Padded, status::Status, wire::RequestId};
 
 /// Answer to a call on a lane. `R` reads the frames of a stream.
 #[derive(Debug)]
@@ -45,20 +45,24 @@ pub(crate) struct Begun {
 pub(crate) struct Calls<R> {
     /// Random beginning of all request ids of the connection.
     prefix: [u8; 6],
-    table: Mutex<Table<R>>,
+    table: Padded<Mutex<Table<R>>>,
 }
 
 struct Table<R> {
     slots: Vec<Slot<R>>,
-    /// Indexes of the free slots.
-    free: Vec<u32>,
+    /// Index of the first free slot, or [`NO_SLOT`].
+    free: u32,
+    /// Number of slots that are not free.
+    used: u32,
     /// Number of callers that an answer has woken and that have not run since. An estimate, which only decides when a lane writes.
-    woken: usize,
+    woken: u32,
     /// Number of calls begun so far.
     sequence: u64,
     /// Status of further calls, once the connection is closed.
     closed: Option<Status>,
 }
+
+const NO_SLOT: u32 = u32::MAX;
 
 struct Slot<R> {
     id: RequestId,
@@ -67,7 +71,8 @@ struct Slot<R> {
 }
 
 enum State<R> {
-    Free,
+    /// Contains the index of the next free slot.
+    Free(u32),
     /// The call waits for its answer. The waker is that of the caller.
     Waiting(Option<Waker>),
     /// The answer has arrived, and the caller has not taken it yet.
@@ -80,13 +85,14 @@ impl<R> Calls<R> {
         prefix.copy_from_slice(&uuid::Uuid::new_v4().as_bytes()[..6]);
         Self {
             prefix,
-            table: Mutex::new(Table {
+            table: Padded(Mutex::new(Table {
                 slots: Vec::new(),
-                free: Vec::new(),
+                free: NO_SLOT,
+                used: 0,
                 woken: 0,
                 sequence: 0,
                 closed: None,
-            }),
+            })),
         }
     }
 
@@ -94,13 +100,12 @@ impl<R> Calls<R> {
     pub(crate) fn stream_id(&self) -> RequestId {
         let mut table = self.lock();
         table.sequence += 1;
-        self.id(u32::MAX, table.sequence)
+        self.id(NO_SLOT, table.sequence)
     }
 
     /// Returns whether the table contains at most one call.
     pub(crate) fn is_alone(&self) -> bool {
-        let table = self.lock();
-        table.slots.len() - table.free.len() <= 1
+        self.lock().used <= 1
     }
 
     /// Adds a call on a lane.
@@ -116,21 +121,28 @@ impl<R> Calls<R> {
             return Err(status.clone().with_not_accepted());
         }
         table.sequence += 1;
-        let index = table.free.pop().unwrap_or_else(|| {
-            table.slots.push(Slot {
-                id: RequestId([0; 16]),
-                lane,
-                state: State::Free,
-            });
-            u32::try_from(table.slots.len() - 1).expect("the limit on calls is far below 2^32")
-        });
+        let index = match table.slots.get(table.free as usize) {
+            Some(Slot {
+                state: State::Free(next),
+                ..
+            }) => std::mem::replace(&mut table.free, *next),
+            _ => {
+                table.slots.push(Slot {
+                    id: RequestId([0; 16]),
+                    lane,
+                    state: State::Free(NO_SLOT),
+                });
+                u32::try_from(table.slots.len() - 1).expect("the limit on calls is far below 2^32")
+            }
+        };
+        table.used += 1;
         let id = self.id(index, table.sequence);
         table.slots[index as usize] = Slot {
             id,
             lane,
             state: State::Waiting(Some(waker)),
         };
-        let is_alone = table.slots.len() - table.free.len() == 1;
+        let is_alone = table.used == 1;
         Ok(Begun {
             index,
             id,
@@ -152,23 +164,21 @@ impl<R> Calls<R> {
                 return Poll::Pending;
             }
             // Do not free the slot a second time: another call may already use it.
-            State::Free => return Poll::Ready(Answer::Failed(ended())),
+            State::Free(_) => return Poll::Ready(Answer::Failed(ended())),
             State::Done(_) => {}
         }
-        let state = std::mem::replace(state, State::Free);
-        table.free.push(index);
+        let state = table.release(index);
         table.woken = table.woken.saturating_sub(1);
         match state {
             State::Done(answer) => Poll::Ready(answer),
-            State::Free | State::Waiting(_) => Poll::Ready(Answer::Failed(ended())),
+            State::Free(_) | State::Waiting(_) => Poll::Ready(Answer::Failed(ended())),
         }
     }
 
     /// Removes a call that was cancelled or will not be answered. Returns whether the call was still waiting.
     pub(crate) fn abandon(&self, index: u32) -> bool {
         let mut table = self.lock();
-        let state = std::mem::replace(&mut table.slots[index as usize].state, State::Free);
-        table.free.push(index);
+        let state = table.release(index);
         if matches!(state, State::Done(_)) {
             table.woken = table.woken.saturating_sub(1);
         }
@@ -273,6 +283,13 @@ fn ended() -> Status {
 }
 
 impl<R> Table<R> {
+    /// Frees a slot, and returns its previous state.
+    fn release(&mut self, index: u32) -> State<R> {
+        self.used -= 1;
+        let next = std::mem::replace(&mut self.free, index);
+        std::mem::replace(&mut self.slots[index as usize].state, State::Free(next))
+    }
+
     /// Returns the slot of a waiting call. The index in a request id comes from the peer, so the complete id is compared.
     fn find(&mut self, id: RequestId) -> Option<&mut Slot<R>> {
         let index = u32::from_be_bytes([id.0[12], id.0[13], id.0[14], id.0[15]]);

@@ -20,6 +20,9 @@ use crate::link::{
 };
 
 /// Queue of frames that wait to be written to a lane.
+///
+/// The fields that each caller writes come first, so that they fill one cache line.
+#[repr(C, align(64))]
 pub(crate) struct Outbox {
     queue: Mutex<Queue>,
     /// Length of the queue, readable without the lock.
@@ -39,6 +42,11 @@ struct Queue {
     bytes: BytesMut,
     /// Waker of the pump's task while the pump waits for frames.
     pump: Option<Waker>,
+}
+
+/// Returns the part of a queue that its [`Budget`] counts before the queue is taken. All callers share that counter, so it changes in steps.
+const fn counted(bytes: usize) -> usize {
+    bytes - bytes % 4096
 }
 
 /// Time at which the pump is woken to write a frame.
@@ -160,7 +168,10 @@ impl Outbox {
         }
         let before = queue.bytes.len();
         fill(&mut queue.bytes);
-        self.budget.add(queue.bytes.len() - before);
+        let more_bytes = counted(queue.bytes.len()) - counted(before);
+        if more_bytes > 0 {
+            self.budget.add(more_bytes);
+        }
         self.budget.on_lane_frame();
         self.queued_bytes
             .store(queue.bytes.len(), Ordering::Relaxed);
@@ -195,6 +206,7 @@ impl Outbox {
             queue.bytes = BytesMut::with_capacity(capacity);
         }
         drop(queue);
+        self.budget.add(bytes.len() - counted(bytes.len()));
         self.budget.sub(bytes.len());
         if was_full {
             self.room.notify_waiters();
@@ -210,7 +222,7 @@ impl Outbox {
     fn close(&self) {
         let mut queue = self.lock();
         self.closed.store(true, Ordering::Release);
-        self.budget.sub(queue.bytes.len());
+        self.budget.sub(counted(queue.bytes.len()));
         let _ = mem::take(&mut queue.bytes);
         self.queued_bytes.store(0, Ordering::Relaxed);
         drop(queue);
