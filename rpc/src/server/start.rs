@@ -11,9 +11,9 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    call::{Request, Response, check_size},
+    call::{Request, Response},
     dispatch::{BoxFuture, Direct, Dispatch},
-    method::{MAX_MESSAGE_BYTES, MethodDescriptor},
+    method::MethodDescriptor,
     status::{Result, Status},
     wire,
 };
@@ -93,8 +93,9 @@ impl Shortcuts {
             Some((_, direct)) => direct,
             None => dispatch.direct(method)?,
         };
-        let deadline = begin(direct.as_mut());
+        let mut deadline = None;
         let poll = || {
+            deadline = begin(direct.as_mut());
             direct
                 .as_mut()
                 .poll(&mut Context::from_waker(Waker::noop()))
@@ -116,22 +117,25 @@ impl Shortcuts {
     }
 }
 
-fn panicked() -> Status {
+/// Returns the status of a call whose trailing metadata exceeds the limits.
+pub(crate) fn too_many_trailers() -> Status {
+    Status::internal("the handler set more trailing metadata than a response can carry")
+}
+
+/// Returns the status of a call that a panic outside of its handler has ended.
+pub(crate) fn panicked() -> Status {
     Status::unknown("the server panicked while it handled the call")
 }
 
-/// Checks the limits of a response before any part of it is sent.
+/// Checks the initial metadata of a response before any part of it is sent. The transport checks the messages.
 #[inline]
-fn check_response(response: &Response) -> Result<()> {
+pub(crate) fn check_response(response: &Response) -> Result<()> {
     if !wire::metadata_fits(&response.metadata) {
         return Err(Status::internal(
             "the handler set more initial metadata than a response can carry",
         ));
     }
-    match response.body.as_one() {
-        Some(message) => check_size(message.len(), MAX_MESSAGE_BYTES, "the response"),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Number of shortcuts of a lane or a connection. Methods whose indexes differ by a multiple of it replace each other.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     state::{ActiveCall, State, deadline},
-    stream::{sleep_past, too_many_trailers, write_response},
+    stream::{sleep_past, write_response},
 };
 use crate::{
     call::{Body, Codec, Response},
@@ -27,7 +27,7 @@ use crate::{
     },
     method::Priority,
     observe,
-    server::{HandlerFuture, Shortcuts, Started},
+    server::{HandlerFuture, Shortcuts, Started, too_many_trailers},
     status::{Result, Status},
     wire::{
         self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,

@@ -15,7 +15,7 @@ use crate::{
     },
     metadata::Metadata,
     method::MethodDescriptor,
-    server::HandlerFuture,
+    server::{HandlerFuture, too_many_trailers},
     status::Status,
     wire::{self, FrameType, Header, RequestHead, ResponseHead, WireError},
 };
@@ -149,9 +149,4 @@ async fn finish<S: SendHalf>(writer: &mut CallWriter<S>) -> bool {
         writer.finish();
     }
     is_written
-}
-
-/// Returns the status of a call whose trailing metadata exceeds the limits.
-pub(super) fn too_many_trailers() -> Status {
-    Status::internal("the handler set more trailing metadata than a response can carry")
 }

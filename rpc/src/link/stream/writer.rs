@@ -250,7 +250,8 @@ impl<S: SendHalf> CallWriter<S> {
 
     async fn write_message(&mut self, message: Bytes) -> Result<(), WriteError> {
         if message.len() >= BY_REFERENCE_BYTES {
-            check_size(&message).map_err(WriteError::Status)?;
+            // The call is under way at this point.
+            check_size(&message).map_err(|status| WriteError::Status(status.with_accepted()))?;
             self.put_batch();
             self.put_message(message).await?;
             self.flush().await?;

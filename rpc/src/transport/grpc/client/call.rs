@@ -29,7 +29,7 @@ use crate::{
     method::MAX_MESSAGE_BYTES,
     status::{Result, Status},
     transport::grpc::{
-        http2::MayStall,
+        http2::ReceivedBody,
         protocol::{
             Inbound, Next, Outbound, PREFIX_BYTES, Responses, Side,
             encoding::{self, Encoding},
@@ -230,7 +230,7 @@ impl PendingCall {
         guard: G,
     ) -> impl Future<Output = Result<Response>> + Unpin
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
         G: Send + Unpin + 'static,
     {
@@ -246,7 +246,7 @@ impl PendingCall {
 
     fn read_head<B, G>(self, response: http::Response<B>, guard: G) -> Result<Rest<B, G>>
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
         G: Send + Unpin + 'static,
     {

@@ -424,9 +424,9 @@ where
     let wakes = WakeFilter::new();
     let end = poll_fn(|cx| {
         ready!(turn.poll(cx, monitor.places.taken(), monitor.receive_buffer.traffic()));
-        wakes.pause();
         if let Some(runner) = &mut monitor.runner {
-            runner.start();
+            runner.begin_turn();
+            runner.step(&wakes);
         }
         loop {
             let polled = connection.as_mut().poll(&mut wakes.context(cx));
@@ -450,7 +450,7 @@ where
                 }
                 return Poll::Pending;
             };
-            if runner.finish(|| wakes.pause()) {
+            if runner.step(&wakes) {
                 continue;
             }
             if runner.poll_more(cx).is_ready() {

@@ -22,17 +22,18 @@ use futures_util::{FutureExt as _, task::AtomicWaker};
 
 use super::streams::{Started, Streams};
 use crate::{
-    call::{Request, Response},
+    call::{Extensions, Request, Response},
     dispatch::BoxFuture,
     method::{Priority, Shape},
     status::{Result, Status},
     transport::grpc::{
-        http2::{CALLS_PER_WRITE, RecvBody, lock},
+        http2::{CALLS_PER_WRITE, RecvBody, WakeFilter, lock},
         protocol::{
             COPIED_BYTES,
             headers::{self, GRPC_ENCODING},
         },
     },
+    wire::metadata_fits,
 };
 
 /// Calls that wait for the task of their connection.
@@ -41,7 +42,7 @@ pub(super) struct Handover(Mutex<Queues>);
 
 #[derive(Default)]
 struct Queues {
-    /// Calls that were not started. Their number is limited by the places of the connection.
+    /// Calls that were not started. The task takes all of them in each turn.
     new: VecDeque<Arc<Call>>,
     /// Calls that `h2` has woken.
     woken: Vec<Arc<Call>>,
@@ -76,10 +77,17 @@ impl Handover {
             && message.is_some_and(|message| message.len() <= COPIED_BYTES)
             && request.priority != Priority::Critical
             && !streams.options.compresses()
+            && metadata_fits(&request.metadata)
     }
 
     /// Returns the future of a call that the task [takes](Self::takes).
-    pub(super) fn call<'a>(self: &Arc<Self>, request: Request, streams: &'a Streams) -> Handed<'a> {
+    pub(super) fn call<'a>(
+        self: &Arc<Self>,
+        mut request: Request,
+        streams: &'a Streams,
+    ) -> Handed<'a> {
+        // Extensions are not sent, and their destructors must not run in the task.
+        request.extensions = Extensions::new();
         let call = Arc::new(Call {
             stage: Mutex::new(Stage::New(request)),
             caller: AtomicWaker::new(),
@@ -117,7 +125,7 @@ impl Wake for Call {
 
 impl Call {
     /// Continues the call in the task, and wakes the caller if the task has nothing more to do.
-    fn advance(self: Arc<Self>, streams: &Streams) {
+    fn advance(self: &Arc<Self>, streams: &Streams) {
         let mut stage = lock(&self.stage);
         if let Stage::New(request) = &*stage {
             *stage = match streams.start_small(request) {
@@ -126,7 +134,7 @@ impl Call {
             };
         }
         if let Stage::Sent(started) = &mut *stage {
-            let waker = Waker::from(Arc::clone(&self));
+            let waker = Waker::from(Arc::clone(self));
             let Poll::Ready(head) = streams.poll_head(started, &mut Context::from_waker(&waker))
             else {
                 return;
@@ -217,7 +225,9 @@ impl Drop for Handed<'_> {
 pub(super) struct Runner {
     pub(super) streams: Streams,
     handover: Arc<Handover>,
-    /// Calls that were taken from a queue. Empty between the methods.
+    /// New calls of this turn that were not started yet.
+    due: VecDeque<Arc<Call>>,
+    /// Calls of the current step. They stay here until its end, so that their callers are also woken after a panic.
     batch: Vec<Arc<Call>>,
 }
 
@@ -226,28 +236,32 @@ impl Runner {
         Self {
             streams,
             handover: Arc::clone(handover),
+            due: VecDeque::new(),
             batch: Vec::new(),
         }
     }
 
-    /// Begins a turn of the task: passes the first new calls to `h2`.
-    pub(super) fn start(&mut self) {
+    /// Begins a turn of the task. The turn starts the calls that are queued now, and leaves later ones to the next turn.
+    pub(super) fn begin_turn(&mut self) {
         let mut queues = lock(&self.handover.0);
         queues.task = None;
-        let count = queues.new.len().min(CALLS_PER_WRITE);
-        self.batch.extend(queues.new.drain(..count));
-        drop(queues);
-        self.advance();
+        self.due.append(&mut queues.new);
     }
 
-    /// Continues the calls that `h2` has woken. Returns whether there were any.
-    pub(super) fn finish(&mut self, before: impl FnOnce()) -> bool {
+    /// Continues the calls that `h2` has woken, and starts the calls for one write. Returns whether there were any. The task must then poll
+    /// `h2`, and `wakes` is paused until it does.
+    pub(super) fn step(&mut self, wakes: &WakeFilter) -> bool {
         mem::swap(&mut lock(&self.handover.0).woken, &mut self.batch);
+        let count = self.due.len().min(CALLS_PER_WRITE);
+        self.batch.extend(self.due.drain(..count));
         if self.batch.is_empty() {
             return false;
         }
-        before();
-        self.advance();
+        wakes.pause();
+        for call in &self.batch {
+            call.advance(&self.streams);
+        }
+        self.batch.clear();
         true
     }
 
@@ -260,12 +274,6 @@ impl Runner {
         }
         Poll::Ready(())
     }
-
-    fn advance(&mut self) {
-        for call in self.batch.drain(..) {
-            call.advance(&self.streams);
-        }
-    }
 }
 
 impl Drop for Runner {
@@ -275,7 +283,7 @@ impl Drop for Runner {
             ..Queues::default()
         };
         let Queues { new, woken, .. } = mem::replace(&mut *lock(&self.handover.0), closed);
-        for call in new.into_iter().chain(woken) {
+        for call in new.iter().chain(&woken).chain(&self.due).chain(&self.batch) {
             call.caller.wake();
         }
     }
@@ -290,6 +298,7 @@ mod tests {
     use h2::{Reason, server::SendResponse};
     use tokio::{
         io::{DuplexStream, duplex},
+        task::unconstrained,
         time::timeout,
     };
 
@@ -330,7 +339,7 @@ mod tests {
         calls
     }
 
-    /// Makes more calls than one turn starts, and polls each once.
+    /// Makes more calls than one write contains, and polls each once.
     fn queued(client: &QuickClient<Channel>) -> Vec<BoxFuture<'_, Result<Text>>> {
         let call = |_| {
             let mut call = client.quick(Text(String::new())).boxed();
@@ -348,6 +357,22 @@ mod tests {
         let mut calls = queued(&client);
         calls.drain(..5);
         assert_eq!(arrived(&mut server).await.len(), CALLS - 5);
+    }
+
+    /// A round of a busy runtime takes long, so that a limit per round would limit the rate of calls.
+    #[tokio::test(start_paused = true)]
+    async fn all_queued_calls_are_sent_within_a_few_rounds_of_the_runtime() {
+        let (client, mut server) = open().await;
+        let calls: Vec<_> = (0..10).map(|_| queued(&client)).collect();
+        for _ in 0..4 {
+            tokio::task::yield_now().await;
+        }
+        // From here on, the task of the client cannot run.
+        let mut streams = Vec::new();
+        while let Some(Some(stream)) = unconstrained(server.accept()).now_or_never() {
+            streams.push(stream.unwrap());
+        }
+        assert_eq!(streams.len(), calls.len() * CALLS);
     }
 
     #[tokio::test(start_paused = true)]

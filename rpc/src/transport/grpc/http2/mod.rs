@@ -16,7 +16,7 @@ pub(super) use self::{
     keep_alive::{KeepAliveMonitor, PingRules},
     receive_buffer::{Metered, ReceiveBuffer, lock},
     settings::{client_builder, server_builder},
-    stream::{MayStall, Pump, RecvBody},
+    stream::{Pump, ReceivedBody, RecvBody},
     traffic::ClientSocket,
     turn::{CALLS_PER_WRITE, LastTurn},
     wake_filter::WakeFilter,

@@ -31,8 +31,8 @@ enum Incoming {
     Moving,
 }
 
-/// A body whose reader may pause for any length of time.
-pub(crate) trait MayStall {
+/// What a received body may offer in addition to its frames.
+pub(crate) trait ReceivedBody {
     /// Announces that the reader may pause from now on. The default implementation does nothing.
     fn may_stall(&mut self) {}
 
@@ -46,7 +46,7 @@ pub(crate) trait MayStall {
     }
 }
 
-impl MayStall for RecvBody {
+impl ReceivedBody for RecvBody {
     fn may_stall(&mut self) {
         self.buffer(None);
     }
@@ -73,10 +73,10 @@ impl MayStall for RecvBody {
 }
 
 /// Bodies of other HTTP implementations, which have their own buffers.
-impl MayStall for tonic::body::Body {}
+impl ReceivedBody for tonic::body::Body {}
 
 #[cfg(feature = "grpc-web")]
-impl MayStall for hyper::body::Incoming {}
+impl ReceivedBody for hyper::body::Incoming {}
 
 impl RecvBody {
     /// Creates the body of a request that a server has accepted.

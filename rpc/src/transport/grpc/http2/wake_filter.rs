@@ -10,10 +10,10 @@ use std::{
 
 use futures_util::task::AtomicWaker;
 
-/// The waker with which a server polls `h2`. It ignores wake-ups while the task is certain to poll `h2` again.
+/// The waker with which the task of a connection polls `h2`. It ignores wake-ups while the task is certain to poll `h2` again.
 ///
-/// Handlers that answer at once run in the task of the connection, and `h2` wakes that task for their responses. tokio treats a task that is
-/// woken while it runs as yielding, and wakes another worker thread for it. That takes longer than the rest of a small call.
+/// Small calls run in the task of the connection, and `h2` wakes that task for their frames. tokio treats a task that is woken while it runs
+/// as yielding, and wakes another worker thread for it. That takes longer than the rest of a small call.
 ///
 /// No wake-up is lost: `h2` and the socket change their state before they wake a task, and [`context`](Self::context) ends the pause before
 /// the task reads that state. Either the wake-up is passed on, or the next poll finds the change.

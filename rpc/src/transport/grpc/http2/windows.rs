@@ -146,7 +146,7 @@ mod tests {
     use crate::transport::grpc::http2::{
         receive_buffer::Metered,
         settings::{client_builder, server_builder},
-        stream::{MayStall, RecvBody},
+        stream::{ReceivedBody, RecvBody},
     };
 
     const KIB: u32 = 1024;

@@ -26,7 +26,7 @@ use crate::{
     proto::encoded_limit_bytes,
     quota::{Account, Charge, Exceeded},
     status::{Result, Status},
-    transport::grpc::http2::MayStall,
+    transport::grpc::http2::ReceivedBody,
 };
 
 /// Reads the messages in an HTTP body, decompresses them and enforces their size limit.
@@ -98,10 +98,10 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         self.compression = compression;
     }
 
-    /// Tells the body that its reader may pause for any length of time. See [`MayStall`].
+    /// Tells the body that its reader may pause for any length of time. See [`ReceivedBody::may_stall`].
     pub(crate) fn may_stall(&mut self)
     where
-        B: MayStall,
+        B: ReceivedBody,
     {
         if let Some(body) = &mut self.body {
             body.may_stall();

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     call::{Batch, Body, Compression, Method, Wish, check_size},
     method::MAX_MESSAGE_BYTES,
+    server::{panicked, too_many_trailers},
     status::{Result, Status},
     wire::metadata_fits,
 };
@@ -149,10 +150,7 @@ impl Outbound {
                 body.poll_batch(cx)
             }
         };
-        catch_unwind(AssertUnwindSafe(poll)).unwrap_or_else(|_| {
-            let status = Status::unknown("the server panicked while it handled the call");
-            Poll::Ready(Some(Err(status)))
-        })
+        catch_unwind(AssertUnwindSafe(poll)).unwrap_or_else(|_| Poll::Ready(Some(Err(panicked()))))
     }
 
     /// Fills the chunk with the messages that are ready. Returns `Pending` if there are none.
@@ -244,9 +242,7 @@ impl Outbound {
                 if metadata_fits(&metadata) {
                     Ok(status::ok(&metadata))
                 } else {
-                    Err(Status::internal(
-                        "the handler set more trailing metadata than a response can carry",
-                    ))
+                    Err(too_many_trailers())
                 }
             }
             Err(status) => Err(status),

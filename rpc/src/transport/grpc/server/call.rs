@@ -27,11 +27,12 @@ use crate::{
     metadata::Metadata,
     method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
     quota::{Account, Quota},
+    server::{check_response, panicked},
     status::{Result, Status},
     transport::grpc::{
         admission::ClientAccounts,
         config::{MAX_INBOUND_BYTES, MIN_RESERVED_BYTES},
-        http2::MayStall,
+        http2::ReceivedBody,
         protocol::{
             Inbound, Outbound, Requests, Side,
             encoding::{self, Encoding},
@@ -41,7 +42,6 @@ use crate::{
             status, timeout,
         },
     },
-    wire::metadata_fits,
 };
 
 /// Encodings and size limits of the messages that a server reads and writes.
@@ -126,7 +126,7 @@ pub(crate) fn answer<'a, D, B>(
 ) -> impl Future<Output = http::Response<Outbound>> + use<'a, D, B>
 where
     D: Dispatch,
-    B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+    B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     match read_call(dispatch, options, accounts, peer, refusal, request) {
@@ -151,7 +151,7 @@ fn read_call<'a, D, B>(
 ) -> Result<(Request, Reply<'a>), Box<http::Response<Outbound>>>
 where
     D: Dispatch,
-    B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+    B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     let (parts, body) = request.into_parts();
@@ -292,14 +292,9 @@ pub(super) fn dispatched<D: Dispatch>(
         Ok(call) => AssertUnwindSafe(call).catch_unwind().left_future(),
         Err(panic) => lazy(|_| Err(panic)).right_future(),
     };
-    call.map(|answered| match answered {
-        Ok(Ok(response)) if !metadata_fits(&response.metadata) => Err(Status::internal(
-            "the handler set more initial metadata than a response can carry",
-        )),
-        Ok(answered) => answered,
-        Err(_) => Err(Status::unknown(
-            "the server panicked while it handled the call",
-        )),
+    call.map(|answered| {
+        let response = answered.map_err(|_| panicked())??;
+        check_response(&response).map(|()| response)
     })
 }
 

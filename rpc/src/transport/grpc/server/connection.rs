@@ -33,7 +33,7 @@ use super::{
 use crate::{
     call::{Peer, Standing},
     status::{Result, Status},
-    transport::grpc::{admission::ClientAccounts, http2::MayStall, protocol::Outbound},
+    transport::grpc::{admission::ClientAccounts, http2::ReceivedBody, protocol::Outbound},
 };
 
 /// State that the calls of a connection share.
@@ -148,7 +148,7 @@ impl ConnectionContext {
         request: http::Request<B>,
     ) -> impl Future<Output = http::Response<ResponseBody>>
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         #[cfg(feature = "grpc-web")]
@@ -182,7 +182,7 @@ impl ConnectionContext {
         request: http::Request<B>,
     ) -> http::Response<ResponseBody>
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         match web::incoming(origins, request) {
@@ -230,7 +230,7 @@ impl ConnectionContext {
         request: http::Request<B>,
     ) -> impl Future<Output = http::Response<ResponseBody>>
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         if let Some(service) = self.tonic_service(&request) {
@@ -253,7 +253,7 @@ impl ConnectionContext {
         request: http::Request<B>,
     ) -> http::Response<ResponseBody>
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         if let Some(status) = refusal {

@@ -129,7 +129,6 @@ where
     let mut shortcuts = Shortcuts::default();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
-            let cx = &mut wakes.context(cx);
             let accepted = h2.poll_accept(cx);
             receive_buffer.buffer_pending();
             let set = |window_bytes| h2.set_initial_window_size(window_bytes).is_ok();
@@ -153,6 +152,7 @@ where
                     receive_buffer.traffic()
                 ));
             }
+            let cx = &mut wakes.context(cx);
             while batch.len() < CALLS_PER_WRITE {
                 match poll_accept(cx) {
                     Poll::Ready(Some(Ok((request, respond)))) => {

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// Maximum size of the rest of a response whose client is not watched. Such responses are limited by the number of calls.
-const UNWATCHED_BYTES: usize = 16 * 1024;
+pub(super) const UNWATCHED_BYTES: usize = 16 * 1024;
 
 /// A call in flight.
 pub(crate) struct InFlight {

@@ -16,6 +16,7 @@ use tonic::body::Body as TonicBody;
 use super::{call::deadline, state::TonicService};
 use crate::{
     call::Method,
+    server::panicked,
     status::{Result, Status},
     transport::grpc::protocol::status,
 };
@@ -141,8 +142,4 @@ const MAX_SKIPPED: usize = 64;
 
 fn expired() -> Status {
     Status::deadline_exceeded("not finished within its deadline")
-}
-
-fn panicked() -> Status {
-    Status::unknown("the server panicked while it handled the call")
 }

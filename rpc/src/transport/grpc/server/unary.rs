@@ -13,7 +13,7 @@ use http::header::CONTENT_TYPE;
 use super::{
     call::{Head, Reply, is_plain_grpc, refused},
     connection::{ConnectionContext, ResponseBody},
-    in_flight::{Chunk, InFlight},
+    in_flight::{Chunk, InFlight, UNWATCHED_BYTES},
     respond::{cannot_send, respond_with, start},
 };
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
     server::{HandlerFuture, Shortcuts, Started},
     transport::grpc::{
         http2::RecvBody,
-        protocol::{COPIED_BYTES, PREFIX_BYTES, framed, headers, is_one_message, status},
+        protocol::{PREFIX_BYTES, framed, headers, is_one_message, status},
     },
     wire::metadata_fits,
 };
@@ -112,7 +112,7 @@ fn send_small(
     call: &Arc<InFlight>,
 ) -> Option<Response> {
     let message = response.body.as_one();
-    let Some(message) = message.filter(|message| PREFIX_BYTES + message.len() <= COPIED_BYTES)
+    let Some(message) = message.filter(|message| PREFIX_BYTES + message.len() <= UNWATCHED_BYTES)
     else {
         return Some(response);
     };

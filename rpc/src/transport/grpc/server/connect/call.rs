@@ -24,7 +24,7 @@ use crate::{
     transcode::{MAX_JSON_BYTES, Transcoder},
     transport::grpc::{
         admission::ClientAccounts,
-        http2::MayStall,
+        http2::ReceivedBody,
         protocol::{Inbound, headers::is_grpc},
         server::{
             call::{Head, MessageOptions, Refusal, dispatched, is_critical},
@@ -56,7 +56,7 @@ impl Server<'_> {
         refused: impl Future<Output = Status>,
     ) -> http::Response<ConnectBody>
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let Some(page) = self.origins.admit(request.headers_mut()) else {
@@ -97,7 +97,7 @@ impl Server<'_> {
         request: http::Request<B>,
     ) -> Result<http::Response<ConnectBody>>
     where
-        B: HttpBody<Data = Bytes> + MayStall + Send + Unpin + 'static,
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let (mut parts, body) = request.into_parts();

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     call::{Body, Response},
     metadata::Metadata,
+    server::{panicked, too_many_trailers},
     status::{Result, Status},
     transcode::Transcoder,
     transport::grpc::protocol::encoding::{Encoding, MIN_COMPRESSED_BYTES},
@@ -159,16 +160,11 @@ impl ConnectBody {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Next>> {
         let messages = self.messages.get_or_insert_with(Body::empty);
         let polled = catch_unwind(AssertUnwindSafe(|| messages.poll_next(cx)));
-        let polled =
-            polled.map_err(|_| Status::unknown("the server panicked while it handled the call"))?;
+        let polled = polled.map_err(|_| panicked())?;
         polled.map(|next| {
             let Some(mut message) = next.transpose()? else {
                 let trailers = Some(messages.take_trailers()).filter(metadata_fits);
-                return trailers.map(Next::End).ok_or_else(|| {
-                    Status::internal(
-                        "the handler set more trailing metadata than a response can carry",
-                    )
-                });
+                return trailers.map(Next::End).ok_or_else(too_many_trailers);
             };
             if let Some(json) = &self.json {
                 message = json.to_json(message)?.into();
