@@ -429,6 +429,17 @@ mod tests {
         Ok(())
     }
 
+    #[tokio::test]
+    async fn a_message_over_the_limit_does_not_mark_its_call_as_not_accepted() {
+        let message = Bytes::from(vec![7; limits::MAX_ENCODED_BYTES + 1]);
+        let written = write(&Budget::new(|_| {}), &message, true).await;
+        let Err(WriteError::Status(status)) = written else {
+            panic!("{written:?}");
+        };
+        assert_eq!(status.code(), crate::Code::ResourceExhausted);
+        assert!(status.was_accepted());
+    }
+
     #[tokio::test(start_paused = true)]
     async fn unread_large_messages_do_not_block_others() {
         let budget = Budget::new(|_| {});
