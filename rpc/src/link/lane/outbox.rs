@@ -46,8 +46,10 @@ struct Queue {
 
 /// Returns the part of a queue that its [`Budget`] counts before the queue is taken. All callers share that counter, so it changes in steps.
 const fn counted(bytes: usize) -> usize {
-    bytes - bytes % 4096
+    bytes - bytes % COUNTED_STEP_BYTES
 }
+
+const COUNTED_STEP_BYTES: usize = 4096;
 
 /// Time at which the pump is woken to write a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,6 +208,7 @@ impl Outbox {
             queue.bytes = BytesMut::with_capacity(capacity);
         }
         drop(queue);
+        // Counts the rest, so that the peak includes it.
         self.budget.add(bytes.len() - counted(bytes.len()));
         self.budget.sub(bytes.len());
         if was_full {

@@ -92,7 +92,9 @@ impl<S: SendHalf> CallWriter<S> {
     }
 
     /// Queues one message in its own StreamData frame. A large message waits for the budget first.
-    async fn put_message(&mut self, message: Bytes) -> Result<(), Broken> {
+    async fn put_message(&mut self, message: Bytes) -> Result<(), WriteError> {
+        // The call is under way at this point.
+        check_size(&message).map_err(|status| WriteError::Status(status.with_accepted()))?;
         let prefix = wire::length_prefix_bytes(message.len());
         let bytes = prefix + message.len();
         if bytes > UNCOUNTED_BYTES {
@@ -106,7 +108,7 @@ impl<S: SendHalf> CallWriter<S> {
                     Ok((permit, _charge)) => self.permit = Some(permit),
                     Err(exceeded) => {
                         self.exceeded = Some(exceeded);
-                        return Err(unread());
+                        return Err(unread().into());
                     }
                 }
             }
@@ -250,8 +252,6 @@ impl<S: SendHalf> CallWriter<S> {
 
     async fn write_message(&mut self, message: Bytes) -> Result<(), WriteError> {
         if message.len() >= BY_REFERENCE_BYTES {
-            // The call is under way at this point.
-            check_size(&message).map_err(|status| WriteError::Status(status.with_accepted()))?;
             self.put_batch();
             self.put_message(message).await?;
             self.flush().await?;

@@ -31,7 +31,7 @@ enum Incoming {
     Moving,
 }
 
-/// What a received body may offer in addition to its frames.
+/// Optional operations of a received body.
 pub(crate) trait ReceivedBody {
     /// Announces that the reader may pause from now on. The default implementation does nothing.
     fn may_stall(&mut self) {}

@@ -19,8 +19,9 @@ use super::{
     format::Format,
 };
 use crate::{
-    call::{Body, Response},
+    call::{Body, Response, check_size},
     metadata::Metadata,
+    method::MAX_MESSAGE_BYTES,
     server::{panicked, too_many_trailers},
     status::{Result, Status},
     transcode::Transcoder,
@@ -166,6 +167,7 @@ impl ConnectBody {
                 let trailers = Some(messages.take_trailers()).filter(metadata_fits);
                 return trailers.map(Next::End).ok_or_else(too_many_trailers);
             };
+            check_size(message.len(), MAX_MESSAGE_BYTES, "the response")?;
             if let Some(json) = &self.json {
                 message = json.to_json(message)?.into();
             }
