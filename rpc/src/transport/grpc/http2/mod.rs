@@ -14,10 +14,10 @@ mod windows;
 pub(super) use self::{
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
-    receive_buffer::{Metered, ReceiveBuffer, lock},
+    receive_buffer::{Metered, ReceiveBuffer},
     settings::{client_builder, server_builder},
     stream::{Pump, ReceivedBody, RecvBody},
-    traffic::ClientSocket,
+    traffic::{ClientSocket, lock},
     turn::{CALLS_PER_WRITE, LastTurn},
     wake_filter::WakeFilter,
     windows::Windows,

@@ -11,7 +11,7 @@ use std::{
     io,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker, ready},
@@ -22,7 +22,7 @@ use futures_util::task::AtomicWaker;
 use h2::RecvStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::traffic::{ClientSocket, Meter, Traffic};
+use super::traffic::{ClientSocket, Meter, Traffic, lock};
 
 /// Number of received bytes after which the streams of the connection are buffered. A frame has at least ten bytes, so fewer than half of
 /// the frames that `h2` allows can accumulate in between.
@@ -193,10 +193,6 @@ impl BufferedStream {
             self.chunks.push_back(self.small.split().freeze());
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A socket that measures its traffic. It stops reading while the streams must be buffered, or while `h2` might queue too much.

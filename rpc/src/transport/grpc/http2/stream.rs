@@ -14,7 +14,10 @@ use h2::{Reason, RecvStream, SendStream};
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame};
 
-use super::receive_buffer::{BufferedStream, ReceiveBuffer, lock};
+use super::{
+    receive_buffer::{BufferedStream, ReceiveBuffer},
+    traffic::lock,
+};
 
 /// The incoming body of an HTTP/2 stream. Reading the body opens the peer's flow-control window.
 pub(crate) struct RecvBody {

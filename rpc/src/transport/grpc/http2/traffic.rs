@@ -5,7 +5,7 @@ use std::{
     error::Error as StdError,
     fmt, io,
     sync::{
-        Mutex,
+        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
@@ -14,10 +14,7 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use h2::Reason;
 
-use super::{
-    frame_scanner::{FrameScanner, GoAway, Seen},
-    receive_buffer::lock,
-};
+use super::frame_scanner::{FrameScanner, GoAway, Seen};
 
 /// Maximum number of streams whose frames are read while the peer does not read. For each of these streams, `h2` may have queued a
 /// RST_STREAM, without a limit of its own (RUSTSEC-2024-0003). Above this number, reading pauses until the peer reads.
@@ -71,6 +68,10 @@ pub(crate) enum ClientSocket {
     Plain,
     /// A failed write may have sent a part of the data.
     Tls,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Adds to a counter that only one task writes. A separate load and store is cheaper than an atomic addition.

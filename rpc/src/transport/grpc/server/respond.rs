@@ -110,7 +110,7 @@ fn send_head(
 
 /// Resets a stream whose response `h2` has rejected.
 pub(super) fn cannot_send(respond: &mut SendResponse<Chunk>, error: &h2::Error) {
-    tracing::debug!(%error, "a response cannot be sent");
+    tracing::debug!(?error, "a response cannot be sent");
     respond.send_reset(Reason::INTERNAL_ERROR);
 }
 
