@@ -174,7 +174,7 @@ struct Inner {
 }
 
 struct Revised {
-    strategy: MigrationStrategy,
+    strategy: Arc<MigrationStrategy>,
     /// Number of earlier strategies.
     revision: u64,
 }
@@ -186,9 +186,10 @@ impl Migration {
     /// Creates a shared strategy.
     #[must_use]
     pub fn new(strategy: MigrationStrategy) -> Self {
+        let strategy = Arc::new(strategy);
         Self(Arc::new(Inner {
             summary: AtomicU8::new(summarize(&strategy)),
-            strategy: watch::Sender::new(Arc::new(strategy.clone())),
+            strategy: watch::Sender::new(Arc::clone(&strategy)),
             current: ArcSwap::from_pointee(Revised {
                 strategy,
                 revision: 0,
@@ -201,7 +202,8 @@ impl Migration {
         // The lock of the sender is held while `summary` is written, so that two concurrent changes cannot leave a summary of one strategy
         // next to the other strategy.
         self.0.strategy.send_modify(|current| {
-            *current = Arc::new(strategy.clone());
+            let strategy = Arc::new(strategy);
+            *current = Arc::clone(&strategy);
             let revision = self.0.current.load().revision + 1;
             let revised = Revised { strategy, revision };
             self.0.current.store(Arc::new(revised));

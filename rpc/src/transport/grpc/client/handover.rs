@@ -11,7 +11,6 @@
 
 use std::{
     collections::VecDeque,
-    future::poll_fn,
     mem,
     pin::Pin,
     sync::{Arc, Mutex},
@@ -199,10 +198,7 @@ impl Future for Handed<'_> {
                 Stage::Done(result) => return Poll::Ready(result),
                 Stage::Reading(rest) => Some(rest),
                 Stage::New(request) => Some(Box::pin(streams.call(request, ()))),
-                Stage::Sent(mut started) => Some(Box::pin(async move {
-                    let head = poll_fn(|cx| streams.poll_head(&mut started, cx)).await?;
-                    started.pending.decode_response(head, ()).await
-                })),
+                Stage::Sent(started) => Some(Box::pin(streams.finish(started, None, ()))),
                 Stage::Taken => None,
             };
         }
@@ -291,7 +287,7 @@ impl Drop for Runner {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::{future::poll_fn, time::Duration};
 
     use bytes::Bytes;
     use futures_util::future::join_all;

@@ -44,7 +44,17 @@ impl Streams {
         request: Request,
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
-        let (mut started, mut pump) = self.start(request)?;
+        let (started, pump) = self.start(request)?;
+        self.finish(started, pump, guard).await
+    }
+
+    /// Waits for the response to a started call, and runs `pump` meanwhile.
+    pub(super) async fn finish(
+        &self,
+        mut started: Started,
+        mut pump: Option<Box<Pump<Outbound>>>,
+        guard: impl Send + Unpin + 'static,
+    ) -> Result<Response> {
         let head = poll_fn(|cx| {
             pump.take_if(|pump| pump.poll(cx).is_ready());
             self.poll_head(&mut started, cx)

@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::poll_fn,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll, Waker},
 };
 
@@ -22,6 +22,7 @@ use crate::{
     call::{Request, Response, unless_recalled},
     dispatch::Dispatch,
     status::{Result, Status},
+    transport::grpc::http2::lock,
     transport::grpc::protocol::{
         Cancelled, Outbound,
         encoding::Encoding,
@@ -231,8 +232,4 @@ impl Drop for AbortOnDrop {
 
 fn call_ended() -> Cancelled {
     Cancelled::new(Status::cancelled("the call has ended"))
-}
-
-fn lock(shared: &Mutex<AbortState>) -> MutexGuard<'_, AbortState> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
