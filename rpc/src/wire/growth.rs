@@ -1,19 +1,31 @@
 //! Growth of the buffer for a message that arrives in parts.
 
 /// Appends a part of a message that has `total_bytes` according to its sender.
+pub(crate) fn append_part(buffer: &mut Vec<u8>, part: &[u8], total_bytes: usize) {
+    if let Some(capacity) = next_capacity(buffer, part.len(), total_bytes) {
+        buffer.reserve_exact(capacity - buffer.len());
+    }
+    buffer.extend_from_slice(part);
+}
+
+/// Returns the capacity that the buffer needs for a further part, or `None` if the part fits.
 ///
 /// The capacity stays proportional to the received bytes, so a peer cannot reserve memory with a length alone. Each step copies the buffer.
 /// The capacities are therefore derived from the total, and the last step copies at most a sixteenth of a large message.
-pub(crate) fn append_part(buffer: &mut Vec<u8>, part: &[u8], total_bytes: usize) {
-    let received_bytes = buffer.len() + part.len();
-    if buffer.capacity() < received_bytes {
-        let mut capacity = total_bytes;
-        while capacity / GROWTH >= received_bytes {
-            capacity /= GROWTH;
-        }
-        buffer.reserve_exact(capacity.max(FIRST_BYTES).min(total_bytes) - buffer.len());
+pub(crate) fn next_capacity(
+    buffer: &Vec<u8>,
+    part_bytes: usize,
+    total_bytes: usize,
+) -> Option<usize> {
+    let received_bytes = buffer.len() + part_bytes;
+    if buffer.capacity() >= received_bytes {
+        return None;
     }
-    buffer.extend_from_slice(part);
+    let mut capacity = total_bytes;
+    while capacity / GROWTH >= received_bytes {
+        capacity /= GROWTH;
+    }
+    Some(capacity.max(FIRST_BYTES).min(total_bytes))
 }
 
 /// Minimum capacity, unless the message is smaller.

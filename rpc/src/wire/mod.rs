@@ -48,6 +48,8 @@ pub use error::WireError;
 pub use fields::set_length;
 pub use frame::{FrameType, Header, RequestId};
 pub(crate) use growth::append_part;
+#[cfg(feature = "grpc")]
+pub(crate) use growth::next_capacity;
 pub use head::{MethodRef, RequestHead, ResponseHead, StatusHead};
 pub use hello::{Hello, method_number, numbered_method};
 pub use lane::{put_call, split_call};

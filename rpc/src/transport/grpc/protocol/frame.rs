@@ -10,7 +10,13 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::{call::Batch, wire::append_part};
+use super::spares::Spares;
+use crate::{
+    call::Batch,
+    wire::{append_part, next_capacity},
+};
+
+static SPARES: Spares = Spares::new();
 
 /// Length of the flag and the message length.
 pub(crate) const PREFIX_BYTES: usize = 5;
@@ -54,7 +60,7 @@ pub(crate) struct BadFlag(pub(crate) u8);
 
 /// Extracts messages from the chunks of a body. Messages and chunks need not be aligned.
 ///
-/// A message that lies within one chunk is a slice of the chunk. Other messages are copied into a new buffer.
+/// A message that lies within one chunk is a slice of the chunk. Other messages are copied into a buffer of their own.
 #[derive(Debug, Default)]
 pub(crate) struct Deframer {
     chunk: Bytes,
@@ -111,13 +117,19 @@ impl Deframer {
         }
         let missing = len_bytes - self.partial.len();
         let taken = missing.min(self.chunk.len());
+        if next_capacity(&self.partial, taken, len_bytes) == Some(len_bytes)
+            && let Some(mut spare) = SPARES.take(len_bytes)
+        {
+            spare.extend_from_slice(&self.partial);
+            self.partial = spare;
+        }
         append_part(&mut self.partial, &self.chunk[..taken], len_bytes);
         self.chunk.advance(taken);
         if taken < missing {
             return None;
         }
         self.message = None;
-        Some(std::mem::take(&mut self.partial).into())
+        Some(SPARES.lend(std::mem::take(&mut self.partial)))
     }
 
     /// Returns the uncompressed messages of at most `limit_bytes` bytes that lie completely in the chunk. Returns `None` if there are fewer
@@ -212,6 +224,19 @@ mod tests {
         assert_eq!(deframer.held_bytes(), message.len());
         assert_eq!(read_all(&mut deframer, rest).len(), 1);
         assert_eq!(deframer.held_bytes(), 0);
+    }
+
+    #[test]
+    fn a_reused_buffer_is_taken_late_and_contains_only_the_new_message() {
+        for (byte, len_bytes) in [(1, 3_000_000), (2, 3_000_000), (3, 2_900_000)] {
+            let (message, mut deframer) = (vec![byte; len_bytes], Deframer::default());
+            let mut rest = framed(&[&message]);
+            assert!(read_all(&mut deframer, rest.split_to(100)).is_empty());
+            assert_eq!(deframer.held_bytes(), 4096);
+            assert!(read_all(&mut deframer, rest.split_to(1_000_000)).is_empty());
+            assert_eq!(deframer.held_bytes(), len_bytes);
+            assert!(read_all(&mut deframer, rest) == [message]);
+        }
     }
 
     #[test]

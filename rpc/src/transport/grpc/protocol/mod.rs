@@ -6,6 +6,7 @@ mod frame;
 pub(super) mod headers;
 mod inbound;
 mod outbound;
+mod spares;
 pub(super) mod status;
 pub(super) mod timeout;
 
