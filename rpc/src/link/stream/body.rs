@@ -9,7 +9,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::reader::{FrameReader, ReadError};
+use super::{
+    reader::{FrameReader, ReadError},
+    requeue::Requeue,
+};
 use crate::{
     call::{Batch, BodyStream, Codec},
     link::io::{Broken, RecvHalf, StreamCode},
@@ -31,6 +34,7 @@ pub(crate) struct RecvBody<R: RecvHalf> {
     side: Side,
     codec: Codec,
     batch: Batch,
+    requeue: Requeue,
     trailers: Metadata,
     /// Whether the body has exactly one message. The message counts as partly received until the explicit end has arrived.
     single: bool,
@@ -53,6 +57,7 @@ impl<R: RecvHalf> RecvBody<R> {
             side,
             codec,
             batch: Batch::EMPTY,
+            requeue: Requeue::default(),
             trailers: Metadata::new(),
             single,
             ended: false,
@@ -70,6 +75,7 @@ impl<R: RecvHalf> RecvBody<R> {
             if let Some(taken) = take(&mut self.batch) {
                 return Poll::Ready(Some(Ok(taken)));
             }
+            ready!(self.requeue.poll(cx));
             break match ready!(self.reader.poll_frame(cx)) {
                 Ok(Some((header, payload))) => match self.on_frame(header, payload) {
                     Ok(Some(())) => continue,
@@ -98,6 +104,7 @@ impl<R: RecvHalf> RecvBody<R> {
             FrameType::StreamData if header.codec == Some(self.codec) => {
                 self.batch = Batch::received(payload).map_err(|e| wire_status(self.side, &e))?;
                 if !self.single {
+                    self.requeue = Requeue::after(self.batch.as_many().map_or(0, Bytes::len));
                     self.reader.release();
                 } else if !self.batch.is_empty() {
                     // The share of the budget covers this one message, so a second message must not be received.
@@ -238,6 +245,30 @@ mod tests {
                 out.extend_from_slice(message);
             }
         });
+    }
+
+    #[tokio::test]
+    async fn the_reader_lets_other_tasks_run_only_after_a_large_batch() {
+        let (item, large) = (&[7; 64][..], &[7; 70_000][..]);
+        for (messages, pauses) in [(vec![item; 10], 0), (vec![large], 0), (vec![item; 500], 2)] {
+            let mut sent = BytesMut::new();
+            put(&mut sent, FrameType::StreamData, &messages);
+            put(&mut sent, FrameType::StreamData, &messages);
+            put(&mut sent, FrameType::StreamEnd, &[]);
+            let reader = FrameReader::new(Arrived(vec![sent.freeze()]), Budget::new(|_| {}));
+            let body = RecvBody::new(reader, Side::Client, Codec::Postcard, false, ());
+            let (mut body, mut count, mut polls) = (Body::stream(body), 0, 0);
+            poll_fn(|cx| {
+                polls += 1;
+                while let Some(message) = ready!(body.poll_next(cx)) {
+                    message.unwrap();
+                    count += 1;
+                }
+                Poll::Ready(())
+            })
+            .await;
+            assert_eq!((count, polls), (2 * messages.len(), 1 + pauses));
+        }
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 mod body;
 mod reader;
+mod requeue;
 mod writer;
 
 pub(super) use body::{RecvBody, Side, broken_status, read_status, wire_status};

@@ -5,6 +5,7 @@ use std::{future::poll_fn, mem, task::Poll};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::requeue::Requeue;
 use crate::{
     call::{Batch, Body, Codec},
     link::{
@@ -240,6 +241,8 @@ impl<S: SendHalf> CallWriter<S> {
                 self.open.extend_from_slice(&header);
                 self.put_payload(small.clone());
                 self.flush().await?;
+                let mut requeue = Requeue::after(small.len());
+                poll_fn(|cx| requeue.poll(cx)).await;
             }
             None => {
                 for message in messages {
@@ -385,7 +388,7 @@ pub(crate) fn put_frame(
 
 #[cfg(test)]
 mod tests {
-    use std::{task::Context, time::Duration};
+    use std::{pin::pin, task::Context, time::Duration};
 
     use futures_util::future::join_all;
     use tokio::time::timeout;
@@ -438,6 +441,27 @@ mod tests {
         };
         assert_eq!(status.code(), crate::Code::ResourceExhausted);
         assert!(status.was_accepted());
+    }
+
+    #[tokio::test]
+    async fn the_writer_lets_other_tasks_run_only_after_a_large_batch() {
+        for (messages, pauses) in [(10, 0), (500, 1)] {
+            let mut batch = BytesMut::new();
+            for _ in 0..messages {
+                wire::put_length(64, &mut batch);
+                batch.extend_from_slice(&[7; 64]);
+            }
+            let (half, id) = (Half { is_read: true }, RequestId([1; 16]));
+            let mut writer = CallWriter::new(half, id, Codec::Postcard, Budget::new(|_| {}));
+            let mut write = pin!(writer.write_messages(Batch::written(batch.freeze())));
+            let mut polls = 0;
+            let written = poll_fn(|cx| {
+                polls += 1;
+                write.as_mut().poll(cx)
+            });
+            written.await.unwrap();
+            assert_eq!(polls, 1 + pauses);
+        }
     }
 
     #[tokio::test(start_paused = true)]
