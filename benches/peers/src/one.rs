@@ -64,7 +64,11 @@ pub(crate) const STACKS: &[Entry] = &[
         streams: false,
         ..entry::<IrohTasks>("iroh-tasks", "raw iroh, coalesced, a task a call")
     },
-    entry::<IrohStreams>("iroh-streams", "raw iroh, a stream a call"),
+    entry::<IrohStreams<false>>("iroh-streams", "raw iroh, a stream a call"),
+    Entry {
+        only: &["items", "collect"],
+        ..entry::<IrohStreams<true>>("iroh-owned", "the same with an owned value for each item")
+    },
     entry::<Irpc<false>>("irpc", "irpc over iroh"),
     entry::<Irpc<true>>(
         "irpc-tuned",

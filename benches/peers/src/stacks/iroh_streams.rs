@@ -14,15 +14,19 @@ use crate::{
     stack::{Client, Stack},
 };
 
-pub(crate) struct IrohStreams(Quic);
+/// With `OWNED`, the sender of a stream clones and drops the `Bytes` of each item, as it does in all RPC stacks. Otherwise it writes one item repeatedly.
+pub(crate) struct IrohStreams<const OWNED: bool>(Quic);
 
-impl Stack for IrohStreams {
-    type Client = Connection;
+#[derive(Clone)]
+pub(crate) struct Streams<const OWNED: bool>(Connection);
+
+impl<const OWNED: bool> Stack for IrohStreams<OWNED> {
+    type Client = Streams<OWNED>;
 
     async fn start(net: Net) -> Outcome<Self> {
         let serve = |connection: Connection| async move {
             while let Ok((send, recv)) = connection.accept_bi().await {
-                tokio::spawn(answer(send, recv));
+                tokio::spawn(answer::<OWNED>(send, recv));
             }
             Ok(())
         };
@@ -30,7 +34,7 @@ impl Stack for IrohStreams {
     }
 
     async fn connect(&self) -> Outcome<Self::Client> {
-        self.0.connect().await
+        Ok(Streams(self.0.connect().await?))
     }
 }
 
@@ -41,7 +45,7 @@ const ITEMS: u8 = 3;
 const COLLECT: u8 = 4;
 const PING_PONG: u8 = 5;
 
-async fn answer(mut send: SendStream, mut recv: RecvStream) -> Outcome<()> {
+async fn answer<const OWNED: bool>(mut send: SendStream, mut recv: RecvStream) -> Outcome<()> {
     let asked = recv
         .read_chunk(1)
         .await?
@@ -61,7 +65,7 @@ async fn answer(mut send: SendStream, mut recv: RecvStream) -> Outcome<()> {
         }
         ITEMS => {
             let count = recv.read_to_end(8).await?.as_slice().try_get_u64()?;
-            write_items(&mut send, count).await?;
+            write_items::<OWNED>(&mut send, count).await?;
         }
         COLLECT => {
             let count = read_items(&mut recv).await?;
@@ -81,21 +85,21 @@ async fn answer(mut send: SendStream, mut recv: RecvStream) -> Outcome<()> {
     Ok(())
 }
 
-impl Client for Connection {
+impl<const OWNED: bool> Client for Streams<OWNED> {
     async fn echo(&self, payload: Bytes) -> Outcome<Bytes> {
-        call(self, ECHO, payload).await
+        call(&self.0, ECHO, payload).await
     }
 
     async fn upload(&self, payload: Bytes) -> Outcome<u64> {
-        Ok(call(self, UPLOAD, payload).await?.try_get_u64()?)
+        Ok(call(&self.0, UPLOAD, payload).await?.try_get_u64()?)
     }
 
     async fn download(&self, bytes: u64) -> Outcome<Bytes> {
-        call(self, DOWNLOAD, number(bytes)).await
+        call(&self.0, DOWNLOAD, number(bytes)).await
     }
 
     async fn items(&self, count: u64) -> Outcome<u64> {
-        let (mut send, mut recv) = self.open_bi().await?;
+        let (mut send, mut recv) = self.0.open_bi().await?;
         send.write_all_chunks(&mut [Bytes::from_static(&[ITEMS]), number(count)])
             .await?;
         send.finish()?;
@@ -103,15 +107,15 @@ impl Client for Connection {
     }
 
     async fn collect(&self, count: u64) -> Outcome<u64> {
-        let (mut send, mut recv) = self.open_bi().await?;
+        let (mut send, mut recv) = self.0.open_bi().await?;
         send.write_chunk(Bytes::from_static(&[COLLECT])).await?;
-        write_items(&mut send, count).await?;
+        write_items::<OWNED>(&mut send, count).await?;
         send.finish()?;
         Ok(recv.read_to_end(8).await?.as_slice().try_get_u64()?)
     }
 
     async fn ping_pong(&self, time: Duration) -> Outcome<Vec<Duration>> {
-        let (mut send, mut recv) = self.open_bi().await?;
+        let (mut send, mut recv) = self.0.open_bi().await?;
         send.write_chunk(Bytes::from_static(&[PING_PONG])).await?;
         let (mut items, mut times) = (Items::default(), Vec::new());
         let begin = Instant::now();
@@ -150,10 +154,12 @@ fn put_item(out: &mut BytesMut, item: &[u8]) {
     out.put_slice(item);
 }
 
-async fn write_items(send: &mut SendStream, count: u64) -> Outcome<()> {
+async fn write_items<const OWNED: bool>(send: &mut SendStream, count: u64) -> Outcome<()> {
     let (item, mut out) = (data::item(), BytesMut::new());
     for _ in 0..count {
-        put_item(&mut out, &item);
+        let owned = OWNED.then(|| item.clone());
+        put_item(&mut out, owned.as_ref().unwrap_or(&item));
+        drop(owned);
         if out.len() >= WRITE_BYTES {
             send.write_chunk(out.split().freeze()).await?;
         }
