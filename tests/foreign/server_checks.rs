@@ -106,12 +106,9 @@ async fn cancellation(probe: &ProbeClient) {
     soon(probe.cancelled("a stream".into())).await.unwrap();
 
     let hanging = probe.hang("a call".into());
-    // Calls on a connection arrive in order: once the later call is answered, the first call is in flight.
-    tokio::select! {
-        biased;
-        status = hanging => panic!("the call ended with {status:?}"),
-        answered = probe.count(0) => drop(answered.unwrap()),
-    }
+    // Only a handler that has begun can report its cancellation. A later call can overtake this one, so its answer would not prove that.
+    let ended = tokio::time::timeout(Duration::from_millis(500), hanging).await;
+    assert!(ended.is_err(), "the call ended with {ended:?}");
     soon(probe.cancelled("a call".into())).await.unwrap();
 }
 

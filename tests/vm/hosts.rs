@@ -184,9 +184,16 @@ async fn machines_that_should_run_are_started_after_a_power_failure() {
     // After the next reboot, the node has memory for only one of the two machines.
     let less = HostConfig::default().memory_bytes(40 << 20);
     let node = after_power_failure(node, &reboot(2), less).await;
+    let lacks_memory = |vm: &Vm| {
+        let reason = vm.reason.as_ref();
+        reason.is_some_and(|reason| reason.message.contains("needs 32 MiB of memory"))
+    };
     let mut results = Vec::new();
     for old in [a, b] {
-        let is_over = |vm: &Vm| vm.version > old.version && vm.state != VmState::Starting;
+        // A machine that is started again is reported as failed first.
+        let is_over = |vm: &Vm| {
+            vm.version > old.version && (vm.state == VmState::Running || lacks_memory(vm))
+        };
         results.push(until_vm(&node.vms, &old.name, is_over).await);
     }
     results.sort_by_key(|vm| vm.state);
@@ -194,8 +201,6 @@ async fn machines_that_should_run_are_started_after_a_power_failure() {
         (results[0].state, results[1].state),
         (VmState::Running, VmState::Failed)
     );
-    let message = &results[1].reason.as_ref().unwrap().message;
-    assert!(message.contains("needs 32 MiB of memory"), "{message}");
 }
 
 #[tokio::test]
