@@ -14,7 +14,8 @@ use crate::{
     stack::{Client, Stack},
 };
 
-/// With `OWNED`, the sender of a stream clones and drops the `Bytes` of each item, as it does in all RPC stacks. Otherwise it writes one item repeatedly.
+/// With `OWNED`, the sender of a stream clones and drops the `Bytes` of each item, as it does in all RPC stacks. Otherwise it writes one
+/// item repeatedly.
 pub(crate) struct IrohStreams<const OWNED: bool>(Quic);
 
 #[derive(Clone)]
