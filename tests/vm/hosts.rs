@@ -186,7 +186,7 @@ async fn machines_that_should_run_are_started_after_a_power_failure() {
     let node = after_power_failure(node, &reboot(2), less).await;
     let lacks_memory = |vm: &Vm| {
         let reason = vm.reason.as_ref();
-        reason.is_some_and(|reason| reason.message.contains("needs 32 MiB of memory"))
+        reason.is_some_and(|reason| reason.message.contains("of memory"))
     };
     let mut results = Vec::new();
     for old in [a, b] {
@@ -201,6 +201,8 @@ async fn machines_that_should_run_are_started_after_a_power_failure() {
         (results[0].state, results[1].state),
         (VmState::Running, VmState::Failed)
     );
+    let message = &results[1].reason.as_ref().unwrap().message;
+    assert!(message.contains("needs 32 MiB of memory"), "{message}");
 }
 
 #[tokio::test]
