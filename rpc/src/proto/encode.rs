@@ -38,12 +38,18 @@ pub(super) fn varint(value: u64, out: &mut BytesMut) {
     if value < 0x80 {
         out.extend_from_slice(&[value as u8]);
     } else {
-        let mut bytes = [0; MAX_VARINT_BYTES];
-        let mut rest = bytes.as_mut_slice();
-        encode_varint(value, &mut rest);
-        let len = MAX_VARINT_BYTES - rest.len();
-        out.extend_from_slice(&bytes[..len]);
+        long_varint(value, out);
     }
+}
+
+/// A separate function, so that [`varint`] is small enough to be inlined.
+#[inline(never)]
+fn long_varint(value: u64, out: &mut BytesMut) {
+    let mut bytes = [0; MAX_VARINT_BYTES];
+    let mut rest = bytes.as_mut_slice();
+    encode_varint(value, &mut rest);
+    let len = MAX_VARINT_BYTES - rest.len();
+    out.extend_from_slice(&bytes[..len]);
 }
 
 /// Writes the output of `body`, preceded by its length.

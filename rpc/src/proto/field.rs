@@ -223,6 +223,7 @@ impl<T: Value> Field for Option<T> {
 }
 
 impl<T: Value> Field for Vec<T> {
+    #[inline]
     fn put(&self, tag: u32, out: &mut BytesMut) {
         let min_bytes: usize = self.iter().map(T::min_put_bytes).sum();
         if T::WIRE == WireType::LengthDelimited {
