@@ -13,12 +13,12 @@ use std::{
 };
 
 use blixard_rpc::{
-    Code, Dispatch, Layer, Result, Router, Status, Streaming, block_on,
+    CallOptions, Code, Dispatch, Layer, Result, Router, Status, Streaming, block_on,
     call::{Request, Response},
     codec::Codec,
     iroh_service,
     link::Limits,
-    method::{MethodDescriptor, ServiceDescriptor},
+    method::{MethodDescriptor, Priority, ServiceDescriptor},
     transport::iroh::{AcceptConfig, IrohConnection, IrohServer, ServerHandle},
 };
 use blixard_tests::net::{dial, endpoint, serve, soon};
@@ -179,6 +179,55 @@ async fn a_caller_that_stops_polling_does_not_block_others() {
         assert_eq!(second.unwrap().len(), 20);
         if let Some(first) = first {
             assert_eq!(soon(first).await.unwrap().len(), 10);
+        }
+    }
+}
+
+/// A status of "not accepted" would make a retry run the handler a second time.
+#[tokio::test]
+async fn an_answer_survives_a_drain_while_its_caller_does_not_run() {
+    let worker = Worker::new(true);
+    let (server, connection) = pair(&worker).await;
+    let client = WorkClient::new(connection.clone());
+    let mut parked = Box::pin(client.run(1, 10, Bytes::new()));
+    assert!(poll!(&mut parked).is_pending());
+    worker.has_ended(1).await;
+    soon(server.shutdown(Duration::from_secs(60))).await;
+    soon(connection.closed()).await;
+    // Longer than the client waits for unread answers at the end of a connection.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(soon(parked).await.unwrap().len(), 10);
+}
+
+/// Each priority has its own lane, and each lane its own table of calls.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_answers_and_the_end_of_a_connection_reach_the_calls_of_all_lanes() {
+    for is_closed in [false, true] {
+        let worker = Worker::new(false);
+        let (_server, connection) = pair(&worker).await;
+        let mut calls = JoinSet::new();
+        for (bytes, priority) in (100_000..).zip(Priority::ALL) {
+            let options = CallOptions::new().priority(priority);
+            let client = WorkClient::new(connection.clone()).with(options);
+            calls.spawn(async move { (bytes, client.run(bytes, bytes, Bytes::new()).await) });
+        }
+        worker.has_begun(Priority::ALL.len()).await;
+        assert_eq!(connection.lanes(), Priority::ALL.len());
+        if is_closed {
+            connection.close();
+        } else {
+            worker.open();
+        }
+        for (bytes, result) in soon(calls.join_all()).await {
+            let expected = if is_closed {
+                Err(Code::Unavailable)
+            } else {
+                Ok(bytes)
+            };
+            assert_eq!(
+                result.map(|it| it.len() as u64).map_err(|it| it.code()),
+                expected
+            );
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Generated servers, the [`Router`](crate::Router), pooled channels and all middleware implement it too. Any of them can therefore wrap or
 //! replace any other, and unary and streaming calls take the same path through them.
 
-use std::{fmt, future::Future, pin::Pin, sync::Arc};
+use std::{fmt, future::Future, pin::Pin, sync::Arc, task::Poll};
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -68,19 +68,29 @@ pub trait Dispatch: Send + Sync + 'static {
     }
 }
 
-/// Runs calls of one method, one after the other, without routing, a [`Request`] or an allocation. As a future, it is the current call.
+/// Runs calls of one unary method, one after the other, without routing, a [`Request`] or an allocation. As a future, it is the current
+/// call. The handler has no context, so its response is one message without metadata.
 ///
 /// A future cannot move after its first poll, and only that poll shows whether the handler waits. The future therefore lives on the heap,
 /// in a place that the next call reuses. A call that waits takes the place along to its task.
 #[doc(hidden)]
 pub trait Direct: Future<Output = Result<Response>> + Send {
-    /// Begins the next call, after the previous call has succeeded. Returns its deadline, which may be that of the method.
-    fn begin(
-        self: Pin<&mut Self>,
-        codec: Codec,
-        message: Bytes,
-        deadline: Option<Instant>,
-    ) -> Option<Instant>;
+    /// Begins the next call, after the previous call has succeeded, and polls it once without a waker.
+    ///
+    /// # Errors
+    /// Returns the status of the call.
+    fn start(self: Pin<&mut Self>, exchange: &mut Exchange) -> Poll<Result<()>>;
+}
+
+/// A call that passes through [`Direct`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Exchange {
+    pub(crate) codec: Codec,
+    /// The request. A call that succeeds at once replaces it with the response.
+    pub(crate) message: Bytes,
+    /// The deadline of the caller. If there is none, the call sets that of the method.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl<D: Dispatch> Dispatch for Arc<D> {
@@ -178,6 +188,7 @@ impl Channel {
 }
 
 impl Dispatch for Channel {
+    #[inline]
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         self.0.dispatch_erased(request)
     }
@@ -194,6 +205,7 @@ impl Dispatch for Channel {
         self.0.direct_erased(method)
     }
 
+    #[inline]
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.0.codec_erased(service)
     }

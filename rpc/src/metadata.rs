@@ -170,6 +170,7 @@ impl Metadata {
     }
 
     /// Returns whether there are no entries.
+    #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries().is_empty()

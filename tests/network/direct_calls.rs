@@ -4,11 +4,13 @@ use std::{future::pending, time::Duration};
 
 use blixard_harness::net::{dial, serve};
 use blixard_rpc::{
-    Code, Context, Dispatch as _, Result, Router, Status,
+    Code, Context, Dispatch as _, Result, Router, Status, Streaming,
     call::{Body, Request},
     iroh_service,
     middleware::{Authorize, Caller},
+    wire::limits::MAX_HEAD_BYTES,
 };
+use bytes::Bytes;
 use tokio::{task::yield_now, time::timeout};
 
 #[iroh_service(package = "direct.v1")]
@@ -19,6 +21,8 @@ trait Actor {
     async fn absent(&self, cx: &Context) -> Result<()>;
     async fn knows_caller(&self, cx: &Context) -> Result<bool>;
     async fn double(&self, number: u64) -> Result<u64>;
+    async fn fill(&self, bytes: u64) -> Result<Bytes>;
+    async fn count(&self, to: u64) -> Result<Streaming<u64>>;
 }
 
 struct Acts;
@@ -42,6 +46,14 @@ impl Actor for Acts {
 
     async fn double(&self, number: u64) -> Result<u64> {
         Ok(2 * number)
+    }
+
+    async fn fill(&self, bytes: u64) -> Result<Bytes> {
+        Ok((0..bytes).map(|it| it as u8).collect())
+    }
+
+    async fn count(&self, to: u64) -> Result<Streaming<u64>> {
+        Ok(Streaming::from_iter(1..=to))
     }
 }
 
@@ -74,6 +86,29 @@ async fn no_outcome_affects_the_next_call() {
             );
             assert_eq!(client.double(21).await.unwrap(), 42);
         }
+    }
+}
+
+#[tokio::test]
+async fn responses_around_the_limit_of_a_frame_arrive() {
+    let server = serve(router()).await;
+    let client = ActorClient::new(dial(&server).await).with(PATIENCE);
+    let limit = MAX_HEAD_BYTES as u64;
+    for bytes in limit - 70..limit + 2 {
+        let expected = Acts.fill(bytes).await.unwrap();
+        assert!(client.fill(bytes).await.unwrap() == expected, "{bytes}");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_answers_a_call_by_path_on_a_lane() {
+    let server = serve(router()).await;
+    let connection = dial(&server).await;
+    let number = |number| Bytes::from(vec![8, number]);
+    let request = Request::by_path("/direct.v1.Actor/Count", Body::one(number(2)));
+    let mut body = connection.dispatch(request).await.unwrap().body;
+    for expected in [Some(number(1)), Some(number(2)), None] {
+        assert_eq!(body.next().await.transpose().unwrap(), expected);
     }
 }
 

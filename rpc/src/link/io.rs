@@ -118,6 +118,8 @@ pub trait SendHalf: Send + 'static {
 /// Receiving half of a stream. Dropping it stops the stream.
 pub trait RecvHalf: Send + Unpin + 'static {
     /// Fills `chunks` from the front with received data and returns the number of chunks filled. Zero is the end of the stream.
+    ///
+    /// Leave all other chunks empty, and all chunks if the result is `Pending`: the caller does not drop them.
     fn poll_read(
         &mut self,
         cx: &mut Context<'_>,

@@ -242,11 +242,11 @@ const NODE_BYTES: usize = 16 + 12 * size_of::<usize>();
 static UNFOLDED: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// Shared memory that the messages decoded by this thread within [`Unfolded::of`] have taken.
+    /// Shared memory that the messages decoded by this thread within [`Unfolded::track`] have taken.
     static KEPT: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Shared memory of a message that is being decoded. It is returned when this value is dropped, unless [`Unfolded::of`] takes it over.
+/// Shared memory of a message that is being decoded. It is returned when this value is dropped, unless [`Unfolded::track`] takes it over.
 #[derive(Debug)]
 struct Taken(usize);
 
@@ -286,14 +286,16 @@ const SHORT_BYTES: usize = 256;
 pub struct Unfolded(usize);
 
 impl Unfolded {
-    /// Runs `decode` for a message of `len_bytes`, and returns the share of the decoded message. The share of a short message is too small
-    /// to be tracked.
+    /// Runs `decode` for a message of `len_bytes`, and stores the share of the decoded message in `self`, which must be empty. The share
+    /// of a short message is too small to be tracked.
     #[inline]
-    pub fn of<R>(len_bytes: usize, decode: impl FnOnce() -> R) -> (R, Self) {
+    pub(crate) fn track<R>(&mut self, len_bytes: usize, decode: impl FnOnce() -> R) -> R {
         if len_bytes <= SHORT_BYTES {
-            return (decode(), Self(0));
+            return decode();
         }
-        Self::kept(decode)
+        let decoded;
+        (decoded, *self) = Self::kept(decode);
+        decoded
     }
 
     fn kept<R>(decode: impl FnOnce() -> R) -> (R, Self) {
@@ -406,7 +408,7 @@ mod tests {
         }
         let mut kept = Vec::new();
         let refused = loop {
-            match Unfolded::of(usize::MAX, unfold) {
+            match Unfolded::kept(unfold) {
                 (Ok(()), unfolded) => kept.push(unfolded),
                 (Err(error), _) => break error,
             }
@@ -422,7 +424,7 @@ mod tests {
         unfold().unwrap();
         // A panic returns the shared memory, too.
         let panicked = std::panic::catch_unwind(|| {
-            Unfolded::of(usize::MAX, || {
+            Unfolded::kept(|| {
                 unfold().unwrap();
                 std::panic::panic_any("the decoder panicked");
             })

@@ -13,6 +13,6 @@ pub(crate) use router::DryRun;
 pub use router::Router;
 pub use service::{Server, Service};
 pub use shape::Call;
-pub(crate) use start::{HandlerFuture, Shortcuts, Started, too_many_trailers};
+pub(crate) use start::{HandlerFuture, Shortcuts, Shortened, Started, too_many_trailers};
 #[cfg(feature = "grpc")]
 pub(crate) use start::{check_response, panicked};

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     call::{Codec, Request, Response},
     dispatch::{BoxFuture, Direct, Dispatch},
-    method::{MethodDescriptor, ServiceDescriptor},
+    method::{MethodDescriptor, ServiceDescriptor, Shape},
     status::Result,
 };
 
@@ -106,7 +106,8 @@ impl<S: Service<T>, T: Send + Sync + 'static> Dispatch for Server<S, T> {
     }
 
     fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        if !ptr::eq(method.service(), S::descriptor()) || Self::takes_context(method) {
+        let is_plain = method.shape == Shape::Unary && !Self::takes_context(method);
+        if !is_plain || !ptr::eq(method.service(), S::descriptor()) {
             return None;
         }
         let server = self.clone();

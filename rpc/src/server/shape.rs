@@ -17,7 +17,7 @@ use crate::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
         Method, Request, Response, Side, Streaming, check_metadata,
     },
-    dispatch::BoxFuture,
+    dispatch::{BoxFuture, Exchange},
     metadata::Metadata,
     method::MethodDescriptor,
     proto::Unfolded,
@@ -30,7 +30,7 @@ use crate::{
 pub struct Call {
     body: Body,
     codec: Codec,
-    pub(super) deadline: Option<Instant>,
+    deadline: Option<Instant>,
     /// The origin of the deadline.
     side: Side,
     /// Values of middleware, which live as long as the call.
@@ -66,22 +66,17 @@ impl Call {
 
     /// Creates a call of a method without a context.
     #[inline]
-    pub(super) fn direct(
-        method: &'static MethodDescriptor,
-        codec: Codec,
-        message: Bytes,
-        deadline: Option<Instant>,
-    ) -> Self {
+    pub(super) fn direct(method: &'static MethodDescriptor, exchange: &mut Exchange) -> Self {
+        let side = Side::of_handler(exchange.deadline.is_none());
+        if let (None, Some(after)) = (exchange.deadline, method.deadline) {
+            exchange.deadline = Instant::now().checked_add(after);
+        }
         Self {
             context: HandlerContext(None),
-            side: Side::of_handler(deadline.is_none()),
-            body: Body::one(message),
-            codec,
-            deadline: deadline.or_else(|| {
-                method
-                    .deadline
-                    .and_then(|after| Instant::now().checked_add(after))
-            }),
+            side,
+            body: Body::one(mem::take(&mut exchange.message)),
+            codec: exchange.codec,
+            deadline: exchange.deadline,
             _extensions: Extensions::new(),
             method,
             unfolded: Unfolded::default(),
@@ -219,7 +214,7 @@ impl Call {
             let request = self.read_one().await?;
             handler(request).await;
             // The empty message is the encoding of `google.protobuf.Empty`. Only gRPC sends it.
-            self.finish(Body::one(Bytes::new()))
+            self.finish(Bytes::new())
         }
     }
 
@@ -250,19 +245,17 @@ impl Call {
         self.decode(message)
     }
 
-    // `decode`, `answer` and `finish` are inlined because `self` is large and would otherwise be moved.
+    // `decode`, `answer` and `finish` are inlined because messages would otherwise be copied in and out.
     #[inline(always)]
     fn decode<Q: 'static>(&mut self, message: Bytes) -> Result<Q> {
-        let (request, unfolded) = Unfolded::of(message.len(), || {
+        self.unfolded.track(message.len(), || {
             Coding::of_requests(self.method).decode(
                 message,
                 self.codec,
                 self.method.message_limit_bytes(),
                 self.method.path,
             )
-        });
-        self.unfolded = unfolded;
-        request
+        })
     }
 
     fn read_stream<Q: Send + 'static, E: CallError>(&mut self) -> Streaming<Q, E> {
@@ -276,7 +269,7 @@ impl Call {
     }
 
     #[inline(always)]
-    fn answer<R: Send + 'static, E: CallError>(self, response: Result<R, E>) -> Result<Response> {
+    fn answer<R: Send + 'static, E: CallError>(&self, response: Result<R, E>) -> Result<Response> {
         let encoded = response.map_err(Into::into).and_then(|response| {
             Coding::of_responses(self.method).encode_owned(
                 response,
@@ -286,7 +279,7 @@ impl Call {
             )
         });
         match encoded {
-            Ok(message) => self.finish(Body::one(message)),
+            Ok(message) => self.finish(message),
             Err(status) => Err(self.context.fail(status)),
         }
     }
@@ -318,10 +311,10 @@ impl Call {
     }
 
     #[inline(always)]
-    fn finish(self, body: Body) -> Result<Response> {
+    fn finish(&self, message: Bytes) -> Result<Response> {
         Ok(Response {
             metadata: self.context.headers(self.method)?,
-            body: body.with_trailers(self.context.trailers(self.method)?),
+            body: Body::one_with(message, self.context.trailers(self.method)?),
         })
     }
 }

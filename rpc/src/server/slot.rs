@@ -2,17 +2,15 @@
 
 use std::{
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
 
-use bytes::Bytes;
 use pin_project_lite::pin_project;
-use tokio::time::Instant;
 
 use super::shape::Call;
 use crate::{
-    call::{Codec, Response},
-    dispatch::Direct,
+    call::Response,
+    dispatch::{Direct, Exchange},
     method::MethodDescriptor,
     status::{Result, Status},
 };
@@ -37,23 +35,22 @@ impl<H: Fn(Call) -> F, F> Slot<H, F> {
 }
 
 impl<H: Fn(Call) -> F + Send, F: Future<Output = Result<Response>> + Send> Direct for Slot<H, F> {
-    fn begin(
-        self: Pin<&mut Self>,
-        codec: Codec,
-        message: Bytes,
-        deadline: Option<Instant>,
-    ) -> Option<Instant> {
-        let mut this = self.project();
-        let call = Call::direct(this.method, codec, message, deadline);
-        let deadline = call.deadline;
+    fn start(mut self: Pin<&mut Self>, exchange: &mut Exchange) -> Poll<Result<()>> {
+        let mut this = self.as_mut().project();
+        let call = Call::direct(this.method, exchange);
         this.call.set(Some((this.handler)(call)));
-        deadline
+        let mut response = ready!(self.poll(&mut Context::from_waker(Waker::noop())))?;
+        let message = response.body.take_one();
+        exchange.message =
+            message.ok_or_else(|| Status::internal("a unary handler returned no message"))?;
+        Poll::Ready(Ok(()))
     }
 }
 
 impl<H, F: Future<Output = Result<Response>>> Future for Slot<H, F> {
     type Output = Result<Response>;
 
+    #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut slot = self.project().call;
         let Some(call) = slot.as_mut().as_pin_mut() else {

@@ -11,8 +11,8 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    call::{Request, Response},
-    dispatch::{BoxFuture, Direct, Dispatch},
+    call::{Body, Method, Request, Response},
+    dispatch::{BoxFuture, Direct, Dispatch, Exchange},
     method::MethodDescriptor,
     status::{Result, Status},
     wire,
@@ -80,40 +80,66 @@ pub(crate) struct Shortcuts([Option<Shortcut>; SHORTCUTS]);
 type Shortcut = (&'static MethodDescriptor, Pin<Box<dyn Direct>>);
 
 impl Shortcuts {
-    /// Starts a call like [`HandlerFuture::start`], and returns it with its deadline. Returns `None` if the call needs a [`Request`].
+    /// Starts a call like [`HandlerFuture::start`], if it needs no [`Request`].
     #[inline]
     pub(crate) fn start(
         &mut self,
         dispatch: &impl Dispatch,
-        method: &'static MethodDescriptor,
-        begin: impl FnOnce(Pin<&mut dyn Direct>) -> Option<Instant>,
-    ) -> Option<(Started, Option<Instant>)> {
+        method: &Method,
+        exchange: &mut Exchange,
+    ) -> Shortened {
+        let Some(method) = method.descriptor() else {
+            return Shortened::No;
+        };
         let slot = &mut self.0[method.index % SHORTCUTS];
-        let mut direct = match slot.take_if(|(last, _)| ptr::eq(*last, method)) {
-            Some((_, direct)) => direct,
-            None => dispatch.direct(method)?,
+        let kept = slot.take_if(|(last, _)| ptr::eq(*last, method));
+        let Some(mut direct) = kept.map(|(_, it)| it).or_else(|| dispatch.direct(method)) else {
+            return Shortened::No;
         };
-        let mut deadline = None;
-        let poll = || {
-            deadline = begin(direct.as_mut());
-            direct
-                .as_mut()
-                .poll(&mut Context::from_waker(Waker::noop()))
-        };
-        let started = match catch_unwind(AssertUnwindSafe(poll))
-            .unwrap_or_else(|_| Poll::Ready(Err(panicked())))
-        {
-            Poll::Ready(Ok(response)) => {
+        let status = match catch_unwind(AssertUnwindSafe(|| direct.as_mut().start(exchange))) {
+            Ok(Poll::Ready(Ok(()))) => {
                 *slot = Some((method, direct));
-                Started::Done(check_response(&response).map(|()| response))
+                return Shortened::Answered;
             }
-            Poll::Ready(Err(status)) => {
-                HandlerFuture(Some(direct)).end();
-                Started::Done(Err(status))
+            Ok(Poll::Pending) => {
+                return Shortened::Started(Started::Waits(HandlerFuture(Some(direct))));
             }
-            Poll::Pending => Started::Waits(HandlerFuture(Some(direct))),
+            Ok(Poll::Ready(Err(status))) => status,
+            Err(_) => panicked(),
         };
-        Some((started, deadline))
+        HandlerFuture(Some(direct)).end();
+        Shortened::Started(Started::Done(Err(status)))
+    }
+}
+
+/// Result of [`Shortcuts::start`].
+pub(crate) enum Shortened {
+    /// The exchange contains the response.
+    Answered,
+    /// The call has failed or waits.
+    Started(Started),
+    /// The call needs a [`Request`]. The exchange is unchanged.
+    No,
+}
+
+impl Shortened {
+    /// Continues on the general path. Returns the call and its deadline. `request` creates the request of a call that has not started.
+    pub(crate) fn into_started<D: Dispatch>(
+        self,
+        dispatch: &Arc<D>,
+        exchange: Exchange,
+        request: impl FnOnce(Body) -> Request,
+    ) -> (Started, Option<Instant>) {
+        let body = Body::one(exchange.message);
+        match self {
+            Self::Answered => (Started::Done(Ok(Response::new(body))), exchange.deadline),
+            Self::Started(started) => (started, exchange.deadline),
+            Self::No => {
+                let request = request(body);
+                let deadline = request.deadline;
+                (HandlerFuture::new(dispatch, request).start(), deadline)
+            }
+        }
     }
 }
 

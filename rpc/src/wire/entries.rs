@@ -60,7 +60,8 @@ impl EntryLimits {
 }
 
 /// Returns whether `metadata` is within the limits of the protocol.
+#[inline]
 #[must_use]
 pub fn metadata_fits(metadata: &Metadata) -> bool {
-    ENTRY_LIMITS.allow(metadata)
+    metadata.is_empty() || ENTRY_LIMITS.allow(metadata)
 }

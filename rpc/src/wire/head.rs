@@ -87,14 +87,11 @@ impl<'a> RequestHead<'a> {
     ///
     /// # Errors
     /// The head is malformed, the path or the metadata exceed their limits or contain invalid characters, or the priority is unknown.
-    #[inline]
+    #[inline(always)]
     pub fn decode(mut bytes: &'a [u8]) -> Result<Self, WireError> {
-        let mut head = Self {
-            method: MethodRef::Path(""),
-            timeout: None,
-            priority: Priority::default(),
-            metadata: Metadata::new(),
-        };
+        // Separate variables stay in registers.
+        let (mut method, mut timeout) = (MethodRef::Path(""), None);
+        let (mut priority, mut metadata) = (Priority::default(), Metadata::new());
         let mut limits = ENTRY_LIMITS;
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
@@ -105,30 +102,35 @@ impl<'a> RequestHead<'a> {
                             limit_bytes: MAX_PATH_BYTES,
                         });
                     }
-                    head.method = MethodRef::Path(text(path, Self::WHAT)?);
+                    method = MethodRef::Path(text(path, Self::WHAT)?);
                 }
-                (2, Value::Varint(timeout)) => head.timeout = Some(Duration::from_micros(timeout)),
-                (3, Value::Bytes(entry)) => limits.add(&mut head.metadata, entry, Self::WHAT)?,
-                (4, Value::Varint(priority)) => {
-                    head.priority = u8::try_from(priority)
+                (2, Value::Varint(micros)) => timeout = Some(Duration::from_micros(micros)),
+                (3, Value::Bytes(entry)) => limits.add(&mut metadata, entry, Self::WHAT)?,
+                (4, Value::Varint(number)) => {
+                    priority = u8::try_from(number)
                         .ok()
                         .and_then(Priority::from_number)
                         .ok_or(WireError::Malformed("priority"))?;
                 }
                 (5, Value::Varint(number)) => {
                     let number = u32::try_from(number);
-                    head.method = MethodRef::Number(
+                    method = MethodRef::Number(
                         number.map_err(|_| WireError::Malformed("method number"))?,
                     );
                 }
                 _ => {}
             }
         }
-        match head.method {
+        match method {
             MethodRef::Path(path) if !path.starts_with('/') => {
                 Err(WireError::Malformed("method path"))
             }
-            _ => Ok(head),
+            _ => Ok(Self {
+                method,
+                timeout,
+                priority,
+                metadata,
+            }),
         }
     }
 }

@@ -125,6 +125,46 @@ impl Batch {
         }
     }
 
+    /// Removes the prefix of the next message, which must exist, and returns the length of the message. Call
+    /// [`split_to`](Self::split_to) next.
+    #[inline]
+    pub(super) fn skip_prefix(&mut self) -> usize {
+        match &mut self.0 {
+            Messages::One(message) => message.len(),
+            Messages::Many(messages) => {
+                let mut rest = &messages[..];
+                let message = wire::take_message(&mut rest).ok().flatten();
+                let length = message.expect("all lengths were checked").len();
+                messages.advance(messages.len() - rest.len() - length);
+                length
+            }
+            #[cfg(feature = "grpc")]
+            Messages::Prefixed(messages) => {
+                let length = split_prefixed(messages)
+                    .expect("all lengths were checked")
+                    .0
+                    .len();
+                messages.advance(PREFIX_BYTES);
+                length
+            }
+        }
+    }
+
+    /// Removes the message whose prefix was skipped.
+    #[inline]
+    pub(super) fn split_to(&mut self, len_bytes: usize) -> Bytes {
+        match &mut self.0 {
+            Messages::One(message) => {
+                let message = mem::take(message);
+                *self = Self::EMPTY;
+                message
+            }
+            Messages::Many(messages) => messages.split_to(len_bytes),
+            #[cfg(feature = "grpc")]
+            Messages::Prefixed(messages) => messages.split_to(len_bytes),
+        }
+    }
+
     /// Returns the lengths of the remaining messages, in bytes.
     pub fn lengths(&self) -> impl Iterator<Item = usize> {
         let mut left = self.clone();
@@ -162,26 +202,10 @@ impl Iterator for Batch {
 
     #[inline]
     fn next(&mut self) -> Option<Bytes> {
-        match &mut self.0 {
-            Messages::Many(messages) => {
-                let mut rest = &messages[..];
-                let length = wire::take_message(&mut rest).ok().flatten()?.len();
-                let behind = messages.len() - rest.len();
-                messages.advance(behind - length);
-                Some(messages.split_to(length))
-            }
-            #[cfg(feature = "grpc")]
-            Messages::Prefixed(messages) => {
-                let length = split_prefixed(messages)?.0.len();
-                messages.advance(PREFIX_BYTES);
-                Some(messages.split_to(length))
-            }
-            Messages::One(message) => {
-                let message = mem::take(message);
-                *self = Self::EMPTY;
-                Some(message)
-            }
-        }
+        (!self.is_empty()).then(|| {
+            let len_bytes = self.skip_prefix();
+            self.split_to(len_bytes)
+        })
     }
 }
 

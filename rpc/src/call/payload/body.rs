@@ -25,8 +25,8 @@ pub struct Body {
 }
 
 enum Kind {
-    Empty,
-    One(Bytes),
+    /// At most one message.
+    Single(Option<Bytes>),
     Stream(Pin<Box<dyn BodyStream>>),
 }
 
@@ -58,7 +58,7 @@ impl Body {
     #[must_use]
     pub const fn empty() -> Self {
         Self {
-            kind: Kind::Empty,
+            kind: Kind::Single(None),
             trailers: Metadata::new(),
         }
     }
@@ -67,8 +67,17 @@ impl Body {
     #[must_use]
     pub const fn one(message: Bytes) -> Self {
         Self {
-            kind: Kind::One(message),
+            kind: Kind::Single(Some(message)),
             trailers: Metadata::new(),
+        }
+    }
+
+    /// Creates a body with one message and its trailing metadata.
+    #[inline]
+    pub(crate) const fn one_with(message: Bytes, trailers: Metadata) -> Self {
+        Self {
+            kind: Kind::Single(Some(message)),
+            trailers,
         }
     }
 
@@ -93,8 +102,8 @@ impl Body {
     #[must_use]
     pub const fn as_one(&self) -> Option<&Bytes> {
         match &self.kind {
-            Kind::One(message) => Some(message),
-            Kind::Empty | Kind::Stream(_) => None,
+            Kind::Single(message) => message.as_ref(),
+            Kind::Stream(_) => None,
         }
     }
 
@@ -102,12 +111,8 @@ impl Body {
     #[inline]
     pub(crate) fn take_one(&mut self) -> Option<Bytes> {
         match &mut self.kind {
-            Kind::One(message) => {
-                let message = mem::take(message);
-                self.kind = Kind::Empty;
-                Some(message)
-            }
-            Kind::Empty | Kind::Stream(_) => None,
+            Kind::Single(message) => message.take(),
+            Kind::Stream(_) => None,
         }
     }
 
@@ -135,12 +140,7 @@ impl Body {
         poll: impl FnOnce(Pin<&mut dyn BodyStream>, &mut Context<'_>) -> Poll<Option<Result<T>>>,
     ) -> Poll<Option<Result<T>>> {
         let end = match &mut self.kind {
-            Kind::Empty => None,
-            Kind::One(message) => {
-                let message = mem::take(message);
-                self.kind = Kind::Empty;
-                return Poll::Ready(Some(Ok(one(message))));
-            }
+            Kind::Single(message) => return Poll::Ready(message.take().map(one).map(Ok)),
             Kind::Stream(stream) => match poll(stream.as_mut(), cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(Ok(message))) => return Poll::Ready(Some(Ok(message))),
@@ -152,7 +152,7 @@ impl Body {
                 }
             },
         };
-        self.kind = Kind::Empty;
+        self.kind = Kind::Single(None);
         Poll::Ready(end)
     }
 
@@ -176,8 +176,8 @@ impl Body {
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {
-            Kind::Empty => f.write_str("Body(empty)"),
-            Kind::One(message) => write!(f, "Body({} bytes)", message.len()),
+            Kind::Single(None) => f.write_str("Body(empty)"),
+            Kind::Single(Some(message)) => write!(f, "Body({} bytes)", message.len()),
             Kind::Stream(_) => f.write_str("Body(stream)"),
         }
     }

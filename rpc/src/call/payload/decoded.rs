@@ -5,11 +5,15 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::Bytes;
 use tokio::task::coop::poll_proceed;
 
 use super::{Batch, Body, encode::Decode};
-use crate::{codec::Codec, metadata::Metadata, proto::Unfolded, status::Result};
+use crate::{
+    codec::Codec,
+    metadata::Metadata,
+    proto::Unfolded,
+    status::{Result, Status},
+};
 
 /// Number of items taken for one unit of the task's budget. The runtime intends one unit for one item; taking several items per unit costs
 /// less.
@@ -54,35 +58,42 @@ impl<T> Decoded<T> {
     }
 
     /// Polls for the next item.
+    ///
+    /// The message and the item pass through no `Option` or tuple. The compiler would copy them in other parts than they were written in,
+    /// which stalls the processor.
     #[inline]
-    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T>>> {
-        loop {
-            if self.messages.turn_items > 0
-                && let Some(message) = self.messages.batch.next()
-            {
-                self.messages.turn_items -= 1;
-                return Poll::Ready(Some(self.decode(message)));
-            }
+    pub(super) fn poll_next<E>(
+        &mut self,
+        cx: &mut Context<'_>,
+        error: fn(Status) -> E,
+    ) -> Poll<Option<Result<T, E>>> {
+        while self.messages.turn_items == 0 || self.messages.batch.is_empty() {
             match ready!(self.messages.poll_fill(cx)) {
                 Some(Ok(())) => {}
-                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
+                Some(Err(status)) => return Poll::Ready(Some(Err(error(status)))),
                 None => return Poll::Ready(None),
             }
         }
-    }
-
-    #[inline]
-    fn decode(&mut self, message: Bytes) -> Result<T> {
+        self.messages.turn_items -= 1;
         // The caller asks for the next item and is therefore done with the last one.
         drop(mem::take(&mut self.unfolded));
-        let item;
-        (item, self.unfolded) = Unfolded::of(message.len(), || {
-            (self.decode)(message, self.codec, self.limit_bytes, self.path)
+        let batch = &mut self.messages.batch;
+        let len_bytes = batch.skip_prefix();
+        let item = self.unfolded.track(len_bytes, || {
+            (self.decode)(
+                batch.split_to(len_bytes),
+                self.codec,
+                self.limit_bytes,
+                self.path,
+            )
         });
-        if item.is_err() {
-            self.messages.discard();
+        match item {
+            Ok(item) => Poll::Ready(Some(Ok(item))),
+            Err(status) => {
+                self.messages.discard();
+                Poll::Ready(Some(Err(error(status))))
+            }
         }
-        item
     }
 
     pub(super) fn take_trailers(&mut self) -> Metadata {
@@ -133,6 +144,8 @@ impl Messages {
 mod tests {
     use std::future::poll_fn;
 
+    use bytes::Bytes;
+
     use super::{super::Coding, *};
 
     #[tokio::test]
@@ -140,7 +153,7 @@ mod tests {
         let decode = Coding::<Bytes>::OF.decoder();
         let mut items = Decoded::new(Body::empty(), Codec::Postcard, 10, "/a/B", decode);
         let yields =
-            poll_fn(|cx| Poll::Ready((0..10_000).any(|_| items.poll_next(cx).is_pending())));
+            poll_fn(|cx| Poll::Ready((0..10_000).any(|_| items.poll_next(cx, drop).is_pending())));
         assert!(yields.await);
     }
 }

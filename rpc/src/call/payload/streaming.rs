@@ -141,7 +141,7 @@ impl<T, E> Stream for Streaming<T, E> {
         match &mut self.get_mut().0 {
             Source::Boxed(stream) => stream.as_mut().poll_next(cx),
             Source::Iter(items) => Poll::Ready(items.next().map(Ok)),
-            Source::Wire(items, error) => items.poll_next(cx).map_err(*error),
+            Source::Wire(items, error) => items.poll_next(cx, *error),
         }
     }
 }

@@ -6,18 +6,19 @@ use std::{
     mem,
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll, Waker, ready},
+    task::{Context, Poll, ready},
 };
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::{
-    calls::{Answer, Begun},
+    calls::Answer,
     connection::Connection,
+    ids::Ids,
     lane::Lane,
     permit::{Permit, limit_status},
-    state::State,
+    state::{LaneOutbox, State},
     stream,
 };
 use crate::{
@@ -25,7 +26,7 @@ use crate::{
     dispatch::{BoxFuture, Dispatch},
     link::{
         io::Link,
-        lane::{Outbox, Put, Wake},
+        lane::{NotQueued, Wake},
         limits::{HEAD_ROOM_BYTES, check_size},
         stream::{FrameReader, Side, put_frame, wire_status},
     },
@@ -109,23 +110,23 @@ impl<L: Link> Future for Call<'_, L> {
                 Phase::OnLane(call, codec) => {
                     let (answer, codec) = (ready!(call.poll_answer(cx)), *codec);
                     let cancel = matches!(answer, Answer::Stream(..))
-                        .then(|| CancelOnDrop(Arc::clone(&call.lane.outbox), call.id));
+                        .then(|| CancelOnDrop::<L>(Arc::clone(&call.lane.outbox), call.id));
                     this.phase = Phase::Ready;
                     let permit = this.permit.take();
-                    return Poll::Ready(match answer {
-                        Answer::Response(actual, payload) if actual == Some(codec) => {
-                            decode_response(&payload)
-                                .map_err(|error| wire_status(Side::Client, &error))
-                        }
-                        Answer::Response(..) => {
+                    return Poll::Ready(match (answer, codec) {
+                        (Answer::Postcard(payload), Codec::Postcard)
+                        | (Answer::Protobuf(payload), Codec::Protobuf) => decode_response(&payload)
+                            .map_err(|error| wire_status(Side::Client, &error)),
+                        (Answer::Postcard(_) | Answer::Protobuf(_), _) => {
                             Err(wire_status(Side::Client, &WireError::Malformed("codec")))
                         }
-                        Answer::Stream(reader, head) => {
+                        (Answer::Stream(large), _) => {
+                            let (reader, head) = *large;
                             let permit = permit.map(Permit::into_owned);
                             let connection = this.connection.clone();
-                            stream::response(connection, *reader, &head, codec, (cancel, permit))
+                            stream::response(connection, reader, &head, codec, (cancel, permit))
                         }
-                        Answer::Failed(status) => Err(status),
+                        (Answer::Failed(status), _) => Err(status),
                     });
                 }
                 Phase::OnStream(call) => {
@@ -190,7 +191,7 @@ impl<'a, L: Link> Call<'a, L> {
         }
     }
 
-    /// Queues the request on a lane. A call that is alone on the lanes also writes it; see [`SharedPump`](crate::link::lane::SharedPump).
+    /// Queues the request on a lane. A call that is alone on its lane also writes it; see [`SharedPump`](crate::link::lane::SharedPump).
     fn send_on_lane(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>> {
         let state = self.connection.state();
         let Some(request) = &self.request else {
@@ -198,68 +199,56 @@ impl<'a, L: Link> Call<'a, L> {
         };
         let (codec, is_oneway) = (request.codec, request.is_oneway());
         let lane = self.connection.lane(request.priority);
-        let mut call = LaneCall::begin(state, lane, cx.waker().clone())?;
-        let mut pump = (call.is_alone && !is_oneway)
-            .then(|| call.lane.pump.try_take())
-            .flatten();
-        let wake = match &pump {
-            Some(_) => Wake::Never,
-            None if call.is_alone => Wake::Now,
-            None => Wake::Last,
-        };
-        let fill = |out: &mut BytesMut| put_request(state, request, call.id, is_oneway, out);
-        let put = call.lane.outbox.try_put(wake, fill);
-        if put == Put::Queued {
-            // Frees the memory of the request while the call waits.
-            self.request = None;
-            if let Some(pump) = &mut pump {
-                pump.poll();
-                // A call that begins after this check finds this call in the table. It wakes the lane's task, which then reads again.
-                call.listens = state.calls.is_alone();
-                if call.listens {
-                    pump.listen(cx);
-                }
+        let caller = (!is_oneway).then(|| cx.waker().clone());
+        let queued = lane.outbox.try_put(|out, calls| {
+            // `State::fail_calls` and the end of a retired lane rely on these checks under the lock.
+            if state.close_status().is_some() || lane.outbox.is_retired() {
+                return Err(NotQueued::Closed);
             }
-        }
-        drop(pump);
-        match put {
-            Put::Queued if is_oneway => {
-                call.forget();
-                Ok(Some(Response::new(Body::empty())))
+            let is_alone = calls.len() == 0;
+            let (id, wake_alone) = match caller {
+                Some(caller) => (calls.begin(caller), Wake::Never),
+                None => (calls.oneway_id(), Wake::Now),
+            };
+            put_request(state, request, id, is_oneway, out);
+            let wake = if is_alone { wake_alone } else { Wake::Last };
+            Ok((wake, (id, is_alone)))
+        });
+        match queued {
+            Ok(_) if is_oneway => {
+                self.request = None;
+                return Ok(Some(Response::new(Body::empty())));
             }
-            Put::Queued => {
+            Ok((id, is_alone)) => {
+                let mut call = LaneCall {
+                    listens: false,
+                    lane,
+                    id,
+                    is_open: true,
+                    is_new: true,
+                };
+                call.listens = is_alone && call.lane.write_alone(cx);
                 self.phase = Phase::OnLane(call, codec);
-                Ok(None)
+                // Frees the memory of the request while the call waits.
+                self.request = None;
             }
-            Put::Full => {
-                let lane = call.forget();
-                let recall = self
-                    .request
-                    .as_ref()
-                    .and_then(|request| request.recall.clone());
-                self.phase = blocked(&recall, async move {
+            Err(NotQueued::Full) => {
+                self.phase = blocked(&request.recall, async move {
                     lane.outbox.room().await;
                     Ok(None)
                 });
-                Ok(None)
             }
-            Put::Closed => match state.close_status() {
-                Some(status) => Err(status.clone().with_not_accepted()),
-                // Only the lane has ended. The next iteration of `poll` uses another lane.
-                None => Ok(None),
-            },
+            // The next iteration of `poll` uses another lane, or finds that the connection is closed.
+            Err(NotQueued::Closed) => {}
         }
+        Ok(None)
     }
 }
 
-/// Call in the table that waits for its answer. Dropping it before the answer arrives cancels the call.
+/// Call in the table of a lane that waits for its answer. Dropping it before the answer arrives cancels the call.
 struct LaneCall<'a, L: Link> {
-    state: &'a State<L>,
     lane: Cow<'a, Arc<Lane<L>>>,
-    index: u32,
     id: RequestId,
-    /// Whether no other call was on the lanes when this call began.
-    is_alone: bool,
     /// Whether received data wakes the caller instead of the lane's task.
     listens: bool,
     /// Whether the call still owns its slot in the table.
@@ -268,25 +257,7 @@ struct LaneCall<'a, L: Link> {
     is_new: bool,
 }
 
-impl<'a, L: Link> LaneCall<'a, L> {
-    fn begin(state: &'a State<L>, lane: Cow<'a, Arc<Lane<L>>>, waker: Waker) -> Result<Self> {
-        let Begun {
-            index,
-            id,
-            is_alone,
-        } = state.calls.begin(lane.number, waker)?;
-        Ok(Self {
-            state,
-            lane,
-            index,
-            id,
-            is_alone,
-            listens: false,
-            is_open: true,
-            is_new: true,
-        })
-    }
-
+impl<L: Link> LaneCall<'_, L> {
     fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Answer<FrameReader<L::Recv>>> {
         // The call began in this same poll and registered this waker. An answer that has arrived since then has woken the task again.
         if mem::take(&mut self.is_new) {
@@ -296,16 +267,10 @@ impl<'a, L: Link> LaneCall<'a, L> {
         if mem::take(&mut self.listens) {
             self.lane.read_for(self.id);
         }
-        let answer = ready!(self.state.calls.poll_answer(self.index, cx));
+        let (outbox, index) = (&self.lane.outbox, Ids::slot(self.id));
+        let answer = ready!(outbox.calls(|calls| calls.poll_answer(index, cx)));
         self.is_open = false;
         Poll::Ready(answer)
-    }
-
-    /// Removes the call without cancelling it, because nothing was sent or no answer is expected.
-    fn forget(mut self) -> Cow<'a, Arc<Lane<L>>> {
-        self.is_open = false;
-        self.state.calls.abandon(self.index);
-        self.lane.clone()
     }
 }
 
@@ -314,8 +279,9 @@ impl<L: Link> Drop for LaneCall<'_, L> {
         if self.is_open {
             // Queue the cancellation before the slot is freed: a retired lane ends as soon as no call waits on it. If the server has
             // answered in the meantime, it ignores the cancellation, and the table drops the answer.
-            cancel(&self.lane.outbox, self.id);
-            self.state.calls.abandon(self.index);
+            let outbox = &self.lane.outbox;
+            cancel::<L>(outbox, self.id);
+            drop(outbox.calls(|calls| calls.abandon(Ids::slot(self.id))));
         }
         if self.listens
             && let Some(pump) = self.lane.pump.try_take()
@@ -326,15 +292,15 @@ impl<L: Link> Drop for LaneCall<'_, L> {
 }
 
 /// Cancels a call whose response has its own stream. Release 0.1.0 notices a stopped stream only when it writes the next message.
-struct CancelOnDrop(Arc<Outbox>, RequestId);
+struct CancelOnDrop<L: Link>(Arc<LaneOutbox<L>>, RequestId);
 
-impl Drop for CancelOnDrop {
+impl<L: Link> Drop for CancelOnDrop<L> {
     fn drop(&mut self) {
-        cancel(&self.0, self.1);
+        cancel::<L>(&self.0, self.1);
     }
 }
 
-fn cancel(outbox: &Outbox, id: RequestId) {
+fn cancel<L: Link>(outbox: &LaneOutbox<L>, id: RequestId) {
     outbox.put(Wake::Now, |out| {
         put_frame(out, FrameType::Error, None, false, id, |_| {})
     });
@@ -400,12 +366,12 @@ fn fits_lane(request: &Request) -> bool {
 ///
 /// The caller does this rather than the lane's task. The caller has usually just freed its previous message, so that the allocator reuses
 /// that memory without a lock.
-#[inline]
+#[inline(always)]
 fn decode_response(payload: &[u8]) -> Result<Response, WireError> {
     let (head, message) = wire::split_call(payload)?;
     let head = ResponseHead::decode(head)?;
     // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
-    let body = Body::one(Bytes::copy_from_slice(message)).with_trailers(head.trailers);
+    let body = Body::one_with(Bytes::copy_from_slice(message), head.trailers);
     Ok(Response {
         metadata: head.metadata,
         body,

@@ -1,72 +1,63 @@
-//! Table of the small calls that wait for their responses, indexed by request id.
+//! [`Calls`]: the calls that wait for their responses on one lane, indexed by request id.
+//!
+//! The table is a part of the lane's [`Outbox`], so that a caller takes one lock to add its call and to queue its frame.
 //!
 //! # Cancellation and completion
 //!
-//! A caller can drop its call while the response arrives. Both change the state of the same slot under the lock of the table, so one of
-//! them comes first:
+//! A caller can drop its call while the response arrives. Both change the state of the same slot under that lock, so one of them comes
+//! first:
 //!
-//! - If the response comes first, it is stored in the slot, and [`Calls::abandon`] drops it.
-//! - If the cancellation comes first, the slot is free or belongs to another call. Each request id contains a sequence number of 42 bits,
+//! - If the response comes first, it is stored in the slot, and [`Calls::abandon`] removes it.
+//! - If the cancellation comes first, the slot is free or belongs to another call. Each request id contains the sequence number of its slot,
 //!   so the other call has another id. The late response therefore matches no call and is dropped.
 
 use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
+    mem,
     task::{Context, Poll, Waker},
 };
 
 use bytes::Bytes;
 
-use crate::{call::Codec, padded::Padded, status::Status, wire::RequestId};
+use super::ids::Ids;
+use crate::{link::lane::Outbox, status::Status, wire::RequestId};
 
 /// Answer to a call on a lane. `R` reads the frames of a stream.
 #[derive(Debug)]
 pub(crate) enum Answer<R> {
-    /// Codec and payload of a Response frame from the lane. Until the caller decodes the payload, it keeps the buffer of the packets that
-    /// arrived with it in memory. That buffer is about as large as the largest response on a lane.
-    Response(Option<Codec>, Bytes),
+    /// Payload of a Response frame from the lane. Until the caller decodes the payload, it keeps the buffer of the packets that arrived
+    /// with it in memory. That buffer is about as large as the largest response on a lane.
+    Postcard(Bytes),
+    /// The same in the other codec. A field of one byte for the codec would make all copies of an answer unaligned, and slow.
+    Protobuf(Bytes),
     /// Response that is too large for a lane and arrives on its own stream. Contains the rest of the stream and the payload of the first
-    /// frame. The reader is boxed because all other variants are small, and answers are moved twice.
-    Stream(Box<R>, Bytes),
+    /// frame. They are boxed because all other variants are small, and answers are moved twice.
+    Stream(Box<(R, Bytes)>),
     /// Status from an Error frame, or the reason why no answer will arrive.
     Failed(Status),
 }
 
-/// A new call in the table.
-pub(crate) struct Begun {
-    /// Index of the call's slot.
-    pub(crate) index: u32,
-    pub(crate) id: RequestId,
-    /// Whether the table contains no other call.
-    pub(crate) is_alone: bool,
-}
-
-/// Calls in flight on all lanes of a connection. The connection's limit on calls bounds the size of the table.
+/// Calls in flight on a lane. The connection's limit on calls bounds the size of the table.
+///
+/// The fields that each caller writes come first, so that they share the cache line of the lock.
+#[repr(C)]
 pub(crate) struct Calls<R> {
-    /// Random beginning of all request ids of the connection.
-    prefix: [u8; 6],
-    table: Padded<Mutex<Table<R>>>,
-}
-
-struct Table<R> {
-    slots: Vec<Slot<R>>,
     /// Index of the first free slot, or [`NO_SLOT`].
     free: u32,
     /// Number of slots that are not free.
     used: u32,
     /// Number of callers that an answer has woken and that have not run since. An estimate, which only decides when a lane writes.
     woken: u32,
-    /// Number of calls begun so far.
-    sequence: u64,
-    /// Status of further calls, once the connection is closed.
-    closed: Option<Status>,
+    slots: Vec<Slot<R>>,
+    ids: Ids,
+    /// Number of one-way calls so far.
+    oneway: u64,
 }
 
 const NO_SLOT: u32 = u32::MAX;
 
 struct Slot<R> {
-    id: RequestId,
-    lane: u32,
+    /// Number of calls that have used this slot.
+    sequence: u64,
     state: State<R>,
 }
 
@@ -74,279 +65,174 @@ enum State<R> {
     /// Contains the index of the next free slot.
     Free(u32),
     /// The call waits for its answer. The waker is that of the caller.
-    Waiting(Option<Waker>),
+    Waiting(Waker),
     /// The answer has arrived, and the caller has not taken it yet.
     Done(Answer<R>),
 }
 
 impl<R> Calls<R> {
-    pub(crate) fn new() -> Self {
-        let mut prefix = [0; 6];
-        prefix.copy_from_slice(&uuid::Uuid::new_v4().as_bytes()[..6]);
+    pub(super) const fn new(ids: Ids) -> Self {
         Self {
-            prefix,
-            table: Padded(Mutex::new(Table {
-                slots: Vec::new(),
-                free: NO_SLOT,
-                used: 0,
-                woken: 0,
-                sequence: 0,
-                closed: None,
-            })),
+            free: NO_SLOT,
+            used: 0,
+            woken: 0,
+            slots: Vec::new(),
+            ids,
+            oneway: 0,
         }
     }
 
-    /// Returns a request id for a call on its own stream. Such a call needs no slot.
-    pub(crate) fn stream_id(&self) -> RequestId {
-        let mut table = self.lock();
-        table.sequence += 1;
-        self.id(NO_SLOT, table.sequence)
+    /// Returns the number of calls in the table, with or without an answer.
+    pub(super) const fn len(&self) -> u32 {
+        self.used
     }
 
-    /// Returns whether the table contains at most one call.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.lock().used <= 1
+    /// Returns a request id for a call that expects no answer. Such a call needs no slot.
+    pub(super) fn oneway_id(&mut self) -> RequestId {
+        self.oneway += 1;
+        self.ids.without_slot(self.oneway)
     }
 
-    /// Adds a call on a lane.
+    /// Adds a call and returns its request id.
     ///
     /// The answer wakes `waker`, so the caller does not have to call [`poll_answer`](Self::poll_answer) to register it.
-    ///
-    /// # Errors
-    /// The status of the connection, not accepted, if the connection is closed.
-    pub(crate) fn begin(&self, lane: u32, waker: Waker) -> Result<Begun, Status> {
-        let mut guard = self.lock();
-        let table = &mut *guard;
-        if let Some(status) = &table.closed {
-            return Err(status.clone().with_not_accepted());
+    #[inline]
+    pub(super) fn begin(&mut self, waker: Waker) -> RequestId {
+        if self.free == NO_SLOT {
+            self.grow();
         }
-        table.sequence += 1;
-        let index = match table.slots.get(table.free as usize) {
-            Some(Slot {
-                state: State::Free(next),
-                ..
-            }) => std::mem::replace(&mut table.free, *next),
-            _ => {
-                table.slots.push(Slot {
-                    id: RequestId([0; 16]),
-                    lane,
-                    state: State::Free(NO_SLOT),
-                });
-                u32::try_from(table.slots.len() - 1).expect("the limit on calls is far below 2^32")
-            }
-        };
-        table.used += 1;
-        let id = self.id(index, table.sequence);
-        table.slots[index as usize] = Slot {
-            id,
-            lane,
-            state: State::Waiting(Some(waker)),
-        };
-        let is_alone = table.used == 1;
-        Ok(Begun {
-            index,
-            id,
-            is_alone,
-        })
+        self.used += 1;
+        let (index, slot) = (self.free, &mut self.slots[self.free as usize]);
+        if let State::Free(next) = mem::replace(&mut slot.state, State::Waiting(waker)) {
+            self.free = next;
+        }
+        slot.sequence += 1;
+        self.ids.with_slot(slot.sequence, index)
     }
 
-    /// Takes the answer to a call and frees its slot.
-    pub(crate) fn poll_answer(&self, index: u32, cx: &Context<'_>) -> Poll<Answer<R>> {
-        let mut table = self.lock();
-        let state = &mut table.slots[index as usize].state;
-        match state {
-            State::Waiting(Some(waker)) => {
-                waker.clone_from(cx.waker());
-                return Poll::Pending;
-            }
-            State::Waiting(waker) => {
-                *waker = Some(cx.waker().clone());
-                return Poll::Pending;
-            }
-            // Do not free the slot a second time: another call may already use it.
-            State::Free(_) => return Poll::Ready(Answer::Failed(ended())),
-            State::Done(_) => {}
+    #[cold]
+    fn grow(&mut self) {
+        self.free = u32::try_from(self.slots.len()).expect("the limit on calls is far below 2^32");
+        self.slots.push(Slot {
+            sequence: 0,
+            state: State::Free(NO_SLOT),
+        });
+    }
+
+    /// Takes the answer to the call in a slot, and frees the slot.
+    #[inline]
+    pub(super) fn poll_answer(&mut self, index: u32, cx: &Context<'_>) -> Poll<Answer<R>> {
+        if let State::Waiting(waker) = &mut self.slots[index as usize].state {
+            waker.clone_from(cx.waker());
+            return Poll::Pending;
         }
-        let state = table.release(index);
-        table.woken = table.woken.saturating_sub(1);
-        match state {
-            State::Done(answer) => Poll::Ready(answer),
-            State::Free(_) | State::Waiting(_) => Poll::Ready(Answer::Failed(ended())),
+        let ended = || Answer::Failed(Status::internal("a call was polled after its end"));
+        Poll::Ready(self.abandon(index).unwrap_or_else(ended))
+    }
+
+    /// Frees the slot of a call. Returns its answer, if one has arrived.
+    #[inline]
+    pub(super) fn abandon(&mut self, index: u32) -> Option<Answer<R>> {
+        let state = &mut self.slots[index as usize].state;
+        if matches!(state, State::Free(_)) {
+            return None;
+        }
+        self.used -= 1;
+        match mem::replace(state, State::Free(mem::replace(&mut self.free, index))) {
+            State::Done(answer) => {
+                self.woken = self.woken.saturating_sub(1);
+                Some(answer)
+            }
+            State::Free(_) | State::Waiting(_) => None,
         }
     }
 
-    /// Removes a call that was cancelled or will not be answered. Returns whether the call was still waiting.
-    pub(crate) fn abandon(&self, index: u32) -> bool {
-        let mut table = self.lock();
-        let state = table.release(index);
-        if matches!(state, State::Done(_)) {
-            table.woken = table.woken.saturating_sub(1);
-        }
-        matches!(state, State::Waiting(_))
+    /// Returns whether the call with this id waits for its answer. The id may come from the peer, so all of it is compared.
+    #[inline]
+    pub(super) fn is_waiting(&self, id: RequestId) -> bool {
+        let index = Ids::slot(id);
+        let slot = self.slots.get(index as usize);
+        slot.is_some_and(|slot| slot.is_waiting() && self.ids.with_slot(slot.sequence, index) == id)
     }
 
-    #[cfg(test)]
-    pub(crate) fn is_waiting(&self, id: RequestId) -> bool {
-        let mut table = self.lock();
-        table.find(id).is_some()
-    }
-
-    /// Completes calls. Answers without a waiting call are dropped, for example after a cancellation.
-    ///
-    /// The wakers of the callers are appended to `wake`, so that they run without the lock. The caller of `own` is running already, so its
-    /// waker is dropped.
-    pub(crate) fn complete(
-        &self,
-        answers: impl Iterator<Item = (RequestId, Answer<R>)>,
-        own: Option<RequestId>,
-        wake: &mut Vec<Waker>,
-    ) {
-        let mut table = self.lock();
-        for (id, answer) in answers {
-            if let Some(slot) = table.find(id)
-                && let State::Waiting(Some(waker)) =
-                    std::mem::replace(&mut slot.state, State::Done(answer))
-                && own != Some(id)
-            {
-                wake.push(waker);
-                table.woken += 1;
-            }
+    /// Stores the answer to the waiting call in a slot. Returns the waker of its caller, to be woken after the lock is released.
+    #[inline]
+    pub(super) fn complete(&mut self, index: u32, answer: Answer<R>) -> Option<Waker> {
+        self.woken += 1;
+        match mem::replace(&mut self.slots[index as usize].state, State::Done(answer)) {
+            State::Waiting(waker) => Some(waker),
+            State::Free(_) | State::Done(_) => None,
         }
     }
 
     /// Returns whether answers have woken callers that have not run yet. Forgets these callers unless `keep` is set, because a caller may
     /// never poll its call again.
-    pub(crate) fn has_woken(&self, keep: bool) -> bool {
-        let mut table = self.lock();
+    pub(super) const fn has_woken(&mut self, keep: bool) -> bool {
         if !keep {
-            table.woken = 0;
+            self.woken = 0;
         }
-        table.woken > 0
+        self.woken > 0
     }
 
-    /// Returns whether a call on this lane waits for its answer.
-    pub(crate) fn has_on_lane(&self, lane: u32) -> bool {
-        let table = self.lock();
-        let mut slots = table.slots.iter();
-        slots.any(|slot| slot.lane == lane && matches!(slot.state, State::Waiting(_)))
+    /// Returns whether a call waits for its answer.
+    pub(super) fn has_waiting(&self) -> bool {
+        self.slots.iter().any(Slot::is_waiting)
     }
+}
 
-    /// Fails all calls of a lane that has ended.
-    pub(crate) fn fail_lane(&self, lane: u32, status: &Status) {
-        self.fail(|slot| slot.lane == lane, status, None);
+impl<R> Slot<R> {
+    const fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Waiting(_))
     }
+}
 
-    /// Fails all current and future calls.
-    pub(crate) fn close(&self, status: &Status) {
-        self.fail(|_| true, status, Some(status.clone()));
-    }
-
-    fn fail(&self, which: impl Fn(&Slot<R>) -> bool, status: &Status, closed: Option<Status>) {
-        let mut wake = Vec::new();
-        let mut table = self.lock();
-        if closed.is_some() && table.closed.is_none() {
-            table.closed = closed;
-        }
-        for slot in table.slots.iter_mut().filter(|slot| which(slot)) {
-            if let State::Waiting(waker) = &mut slot.state {
-                wake.extend(waker.take());
-                slot.state = State::Done(Answer::Failed(status.clone()));
+/// Fails all calls that wait on a lane.
+pub(super) fn fail_all<R>(lane: &Outbox<Calls<R>>, status: &Status) {
+    let mut wake = Vec::new();
+    lane.calls(|calls| {
+        for index in (0..).take(calls.slots.len()) {
+            if calls.slots[index as usize].is_waiting() {
+                wake.extend(calls.complete(index, Answer::Failed(status.clone())));
             }
         }
-        drop(table);
-        wake.into_iter().for_each(Waker::wake);
-    }
-
-    /// Returns a UUID of version 8: six random bytes per connection, 42 bits of the sequence number, and the index of the slot.
-    #[allow(
-        clippy::cast_possible_truncation,
-        reason = "the masks leave only bits that fit"
-    )]
-    fn id(&self, index: u32, sequence: u64) -> RequestId {
-        let high = 0x8000 | (sequence >> 30 & 0x0fff) as u16;
-        let low = 0x8000_0000 | (sequence & 0x3fff_ffff) as u32;
-        let mut id = [0; 16];
-        id[..6].copy_from_slice(&self.prefix);
-        id[6..8].copy_from_slice(&high.to_be_bytes());
-        id[8..12].copy_from_slice(&low.to_be_bytes());
-        id[12..].copy_from_slice(&index.to_be_bytes());
-        RequestId(id)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Table<R>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn ended() -> Status {
-    Status::internal("a call was polled after its end")
-}
-
-impl<R> Table<R> {
-    /// Frees a slot, and returns its previous state.
-    fn release(&mut self, index: u32) -> State<R> {
-        self.used -= 1;
-        let next = std::mem::replace(&mut self.free, index);
-        std::mem::replace(&mut self.slots[index as usize].state, State::Free(next))
-    }
-
-    /// Returns the slot of a waiting call. The index in a request id comes from the peer, so the complete id is compared.
-    fn find(&mut self, id: RequestId) -> Option<&mut Slot<R>> {
-        let index = u32::from_be_bytes([id.0[12], id.0[13], id.0[14], id.0[15]]);
-        self.slots
-            .get_mut(index as usize)
-            .filter(|slot| slot.id == id && matches!(slot.state, State::Waiting(_)))
-    }
-}
-
-impl<R> fmt::Debug for Calls<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Calls").finish_non_exhaustive()
-    }
+    });
+    wake.into_iter().for_each(Waker::wake);
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
+    use super::{super::ids::IdSource, *};
 
-    use super::*;
-
-    #[test]
-    fn ids_are_unique_uuids_of_version_8() {
-        let calls = Calls::<()>::new();
-        let ids: HashSet<_> = (0..10_000)
-            .map(|n| {
-                if n % 2 == 0 {
-                    calls.stream_id()
-                } else {
-                    calls.begin(0, Waker::noop().clone()).unwrap().id
-                }
-            })
-            .collect();
-        assert_eq!(ids.len(), 10_000);
-        for id in ids {
-            let uuid = uuid::Uuid::from_bytes(id.0);
-            assert_eq!(uuid.get_version_num(), 8);
-            assert_eq!(uuid.get_variant(), uuid::Variant::RFC4122);
-        }
+    fn begin(calls: &mut Calls<()>) -> RequestId {
+        calls.begin(Waker::noop().clone())
     }
 
     #[test]
     fn an_answer_to_a_cancelled_call_is_dropped() {
-        let calls = Calls::<()>::new();
-        let Begun { index, id, .. } = calls.begin(0, Waker::noop().clone()).unwrap();
+        let mut calls = Calls::new(IdSource::new().for_lane());
+        let id = begin(&mut calls);
         assert!(calls.is_waiting(id));
-        assert!(calls.abandon(index));
+        assert!(calls.abandon(Ids::slot(id)).is_none());
         assert!(!calls.is_waiting(id));
-        let again = calls.begin(0, Waker::noop().clone()).unwrap();
-        let other = again.id;
-        assert_eq!(again.index, index, "the slot is reused");
+        let other = begin(&mut calls);
+        assert_eq!(Ids::slot(other), Ids::slot(id), "the slot is reused");
         assert_ne!(other, id, "the id is not reused");
-        calls.complete(
-            [(id, Answer::Failed(Status::internal("late")))].into_iter(),
-            None,
-            &mut Vec::new(),
-        );
+        assert!(!calls.is_waiting(id), "a late answer finds no call");
         assert!(calls.is_waiting(other));
+    }
+
+    #[test]
+    fn only_the_complete_id_finds_a_call() {
+        let source = IdSource::new();
+        let [mut calls, mut others] = [(); 2].map(|()| Calls::new(source.for_lane()));
+        let (id, oneway) = (begin(&mut calls), calls.oneway_id());
+        assert!(calls.is_waiting(id));
+        assert!(!calls.is_waiting(oneway));
+        assert!(!calls.is_waiting(begin(&mut others)), "of another lane");
+        for byte in 0..16 {
+            let mut changed = id;
+            changed.0[byte] ^= 1;
+            assert!(!calls.is_waiting(changed), "byte {byte}");
+        }
     }
 }

@@ -1,18 +1,23 @@
 //! One lane of a client's connection: its task, and the responses to its calls.
 
-use std::{sync::Arc, task::Waker, time::Duration};
+use std::{
+    sync::Arc,
+    task::{Context, Waker},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{
-    calls::Answer,
+    calls::{Answer, Calls, fail_all},
+    ids::Ids,
     patience::Patience,
-    state::{ReadingTask, State},
+    state::{LaneOutbox, ReadingTask, State},
 };
 use crate::{
+    call::Codec,
     link::{
-        budget::Budget,
         io::{Broken, Link, SendHalf, StreamCode},
         lane::{Frames, LaneEnd, Outbox, Pump, SharedPump},
         stream::{FrameReader, ReadError, Side, broken_status, set_priority, wire_status},
@@ -29,18 +34,31 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lane as the calls see it.
 pub(super) struct Lane<L: Link> {
-    pub(super) outbox: Arc<Outbox>,
+    pub(super) outbox: Arc<LaneOutbox<L>>,
     pub(super) pump: SharedPump<L::Send, L::Recv, Responses<L>>,
-    pub(super) number: u32,
 }
 
 impl<L: Link> Lane<L> {
-    pub(super) fn new(number: u32, budget: Budget) -> Self {
+    pub(super) fn new(state: &State<L>) -> Self {
         Self {
-            outbox: Outbox::new(budget),
+            outbox: state.new_outbox(),
             pump: SharedPump::new(),
-            number,
         }
+    }
+
+    /// Writes the request of a call that was alone on this lane. Returns whether received data now wakes `cx` instead of the lane's task.
+    pub(super) fn write_alone(&self, cx: &mut Context<'_>) -> bool {
+        let Some(mut pump) = self.pump.try_take() else {
+            self.outbox.wake();
+            return false;
+        };
+        pump.poll();
+        // A call that begins after this check finds this call in the table. It wakes the lane's task, which then reads again.
+        let listens = self.outbox.calls(|calls| calls.len() == 1);
+        if listens {
+            pump.listen(cx);
+        }
+        listens
     }
 
     /// Reads responses on behalf of the caller of `id`, unless another thread is reading them.
@@ -67,8 +85,7 @@ pub(super) async fn run<L: Link>(
     reading: ReadingTask<L>,
 ) {
     let mut guard = FailOnDrop {
-        state: &state,
-        lane: lane.number,
+        outbox: &lane.outbox,
         is_armed: true,
     };
     let end = match state.link.open_bi().await {
@@ -79,7 +96,6 @@ pub(super) async fn run<L: Link>(
             let responses = Responses {
                 state: Arc::clone(&state),
                 outbox: Arc::clone(&lane.outbox),
-                lane: lane.number,
                 arrived: Vec::new(),
                 wake: Vec::new(),
                 caller: None,
@@ -100,9 +116,7 @@ pub(super) async fn run<L: Link>(
     drop(reading);
     guard.is_armed = false;
     let status = match end {
-        LaneEnd::Finished if lane.outbox.is_retired() && !state.calls.has_on_lane(lane.number) => {
-            return;
-        }
+        LaneEnd::Finished if has_retired(&lane.outbox) => return,
         LaneEnd::Finished => {
             // The server has drained. Large responses may still arrive on their own streams, and the code with which the server closes the
             // connection decides about the remaining calls.
@@ -126,21 +140,25 @@ pub(super) async fn run<L: Link>(
         // The connection has ended. The monitor fails all calls.
         LaneEnd::Failed(ReadError::Broken(_)) => return,
     };
-    state.calls.fail_lane(lane.number, &status);
+    fail_all(&lane.outbox, &status);
+}
+
+/// Returns whether a lane takes no further calls and has neither calls that wait nor frames to write.
+fn has_retired<R>(outbox: &Outbox<Calls<R>>) -> bool {
+    outbox.is_retired() && !outbox.calls(|calls| calls.has_waiting()) && outbox.queued_bytes() == 0
 }
 
 /// Fails the calls of a lane if its task is dropped, for example because the runtime shuts down.
-struct FailOnDrop<'a, L: Link> {
-    state: &'a State<L>,
-    lane: u32,
+struct FailOnDrop<'a, R> {
+    outbox: &'a Outbox<Calls<R>>,
     is_armed: bool,
 }
 
-impl<L: Link> Drop for FailOnDrop<'_, L> {
+impl<R> Drop for FailOnDrop<'_, R> {
     fn drop(&mut self) {
         if self.is_armed {
             let status = Status::unavailable("the task that carried the call was ended");
-            self.state.calls.fail_lane(self.lane, &status);
+            fail_all(self.outbox, &status);
         }
     }
 }
@@ -150,8 +168,7 @@ impl<L: Link> Drop for FailOnDrop<'_, L> {
 /// Responses that arrive together are collected, so that the table of calls is locked once for all of them.
 pub(super) struct Responses<L: Link> {
     state: Arc<State<L>>,
-    outbox: Arc<Outbox>,
-    lane: u32,
+    outbox: Arc<LaneOutbox<L>>,
     arrived: Vec<(RequestId, Answer<FrameReader<L::Recv>>)>,
     wake: Vec<Waker>,
     /// Call whose caller runs the pump at this moment. Its response does not wake the caller.
@@ -161,6 +178,8 @@ pub(super) struct Responses<L: Link> {
 }
 
 impl<L: Link> Frames for Responses<L> {
+    type Calls = Calls<FrameReader<L::Recv>>;
+
     fn on_frame(
         &mut self,
         header: Header,
@@ -169,7 +188,12 @@ impl<L: Link> Frames for Responses<L> {
     ) -> Result<(), ReadError> {
         match header.kind {
             FrameType::Response => {
-                let answer = Answer::Response(header.codec, buffer.slice_ref(payload));
+                let payload = buffer.slice_ref(payload);
+                let answer = match header.codec {
+                    Some(Codec::Postcard) => Answer::Postcard(payload),
+                    // The header of a Response frame has a codec.
+                    _ => Answer::Protobuf(payload),
+                };
                 self.arrived.push((header.id, answer));
             }
             FrameType::Error => {
@@ -191,21 +215,26 @@ impl<L: Link> Frames for Responses<L> {
 
     fn on_pause(&mut self) {
         if !self.arrived.is_empty() {
-            self.state
-                .calls
-                .complete(self.arrived.drain(..), self.caller, &mut self.wake);
+            self.outbox.calls(|calls| {
+                for (id, answer) in self.arrived.drain(..) {
+                    // An answer without a waiting call is dropped, for example after a cancellation.
+                    if calls.is_waiting(id) {
+                        let caller = calls.complete(Ids::slot(id), answer);
+                        self.wake.extend(caller.filter(|_| self.caller != Some(id)));
+                    }
+                }
+            });
             self.wake.drain(..).for_each(Waker::wake);
         }
     }
 
     fn expects_frames(&mut self, turns: usize) -> bool {
-        let calls = &self.state.calls;
-        self.priority != Priority::Critical
-            && self.patience.waits(turns, |keep| calls.has_woken(keep))
+        let has_woken = |keep| self.outbox.calls(|calls| calls.has_woken(keep));
+        self.priority != Priority::Critical && self.patience.waits(turns, has_woken)
     }
 
     fn is_done(&self) -> bool {
-        self.outbox.is_retired() && !self.state.calls.has_on_lane(self.lane)
+        has_retired(&self.outbox)
     }
 }
 
@@ -229,15 +258,19 @@ async fn read_large_response<L: Link>(state: &State<L>, recv: L::Recv) -> Result
     let mut reader = FrameReader::new(recv, state.budget.clone());
     match reader.frame().await? {
         Some((header, head)) if header.kind == FrameType::Response => {
-            let mut wake = Vec::new();
             // The stream can fill its window before the caller reads it, so the connection's window must grow now.
             reader.allow_data();
-            // If the call was cancelled, the reader is dropped here, which stops the stream.
-            let answer = Answer::Stream(Box::new(reader), head);
-            state
-                .calls
-                .complete([(header.id, answer)].into_iter(), None, &mut wake);
-            wake.into_iter().for_each(Waker::wake);
+            // If the call was cancelled, the reader is dropped, which stops the stream.
+            let mut answer = Some(Answer::Stream(Box::new((reader, head))));
+            let complete = |outbox: &Arc<LaneOutbox<L>>| {
+                outbox.calls(|calls| {
+                    let answer = answer.take_if(|_| calls.is_waiting(header.id))?;
+                    calls.complete(Ids::slot(header.id), answer)
+                })
+            };
+            if let Some(caller) = state.outboxes().iter().find_map(complete) {
+                caller.wake();
+            }
             Ok(())
         }
         Some(_) => Err(WireError::Unexpected("first frame of a server's stream").into()),

@@ -25,7 +25,6 @@ pub(super) struct Lanes<L: Link> {
     /// Runtime on which the connection was opened. The tasks of lanes run there, regardless of the runtime of a caller.
     runtime: runtime::Handle,
     by_priority: [PriorityLanes<L>; Priority::ALL.len()],
-    next_number: AtomicUsize,
     /// Number of lanes over which the calls of one priority are spread. Never zero.
     spread: AtomicUsize,
 }
@@ -61,7 +60,6 @@ impl<L: Link> Lanes<L> {
             state,
             runtime: runtime::Handle::current(),
             by_priority: Default::default(),
-            next_number: AtomicUsize::new(0),
             spread: AtomicUsize::new(1),
         }
     }
@@ -83,11 +81,7 @@ impl<L: Link> Lanes<L> {
         open.retain(|lane| lane.outbox.takes_calls());
         let spread = self.spread.load(Ordering::Relaxed);
         if open.len() < spread {
-            let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-            let lane = Arc::new(Lane::new(
-                u32::try_from(number).unwrap_or(u32::MAX),
-                self.state.budget.clone(),
-            ));
+            let lane = Arc::new(Lane::new(&self.state));
             // The hello must be the first frame, so it is queued before other threads can see the lane.
             lane.outbox
                 .put(Wake::Now, |out| put_client_hello(priority, out));

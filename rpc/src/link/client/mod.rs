@@ -5,6 +5,7 @@
 mod call;
 mod calls;
 mod connection;
+mod ids;
 mod lane;
 mod lanes;
 mod liveness;

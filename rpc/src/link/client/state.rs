@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -15,7 +15,8 @@ use tokio::{
 };
 
 use super::{
-    calls::Calls,
+    calls::{Calls, fail_all},
+    ids::IdSource,
     liveness::{Liveness, LivenessConfig},
     reserve::Reserve,
 };
@@ -24,6 +25,7 @@ use crate::{
     link::{
         budget::Budget,
         io::{Broken, CloseCode, Link, UNKNOWN_PEER_CODE},
+        lane::Outbox,
         limits::DEFAULT_MAX_CALLS,
         services::RemoteServices,
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
@@ -40,10 +42,15 @@ const LAST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time that a call encoded as postcard waits for the hello of a new connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Send queue and calls of a lane.
+pub(super) type LaneOutbox<L> = Outbox<Calls<FrameReader<<L as Link>::Recv>>>;
+
 /// State of a connection, except for its lanes.
 pub(super) struct State<L: Link> {
     pub(super) link: L,
-    pub(super) calls: Calls<FrameReader<L::Recv>>,
+    pub(super) ids: IdSource,
+    /// Outboxes of all lanes that can still have calls, including lanes that have ended.
+    outboxes: Mutex<Vec<Weak<LaneOutbox<L>>>>,
     pub(super) budget: Budget,
     pub(super) places: Padded<Places>,
     pub(super) reserve: Reserve,
@@ -71,7 +78,8 @@ impl<L: Link> State<L> {
                 move |streams| link.make_room(streams)
             }),
             link,
-            calls: Calls::new(),
+            ids: IdSource::new(),
+            outboxes: Mutex::default(),
             places: Padded(Places::new(DEFAULT_MAX_CALLS as usize)),
             reserve: Reserve::default(),
             liveness: Liveness::new(config),
@@ -87,6 +95,25 @@ impl<L: Link> State<L> {
     /// Returns the services of the server, if its hello has arrived.
     pub(super) fn services(&self) -> Option<&RemoteServices> {
         self.services.get()
+    }
+
+    /// Creates the outbox of a new lane.
+    pub(super) fn new_outbox(&self) -> Arc<LaneOutbox<L>> {
+        let outbox = Outbox::new(self.budget.clone(), Calls::new(self.ids.for_lane()));
+        let mut outboxes = self.lock_outboxes();
+        outboxes.retain(|outbox| outbox.strong_count() > 0);
+        outboxes.push(Arc::downgrade(&outbox));
+        outbox
+    }
+
+    /// Returns the outboxes of all lanes that can have calls.
+    pub(super) fn outboxes(&self) -> Vec<Arc<LaneOutbox<L>>> {
+        let outboxes = self.lock_outboxes();
+        outboxes.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    fn lock_outboxes(&self) -> MutexGuard<'_, Vec<Weak<LaneOutbox<L>>>> {
+        self.outboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether a call is in flight.
@@ -201,7 +228,17 @@ impl<L: Link> State<L> {
     /// Fails all calls and refuses further ones.
     pub(super) fn fail(&self, status: Status) {
         if self.refuse(status) {
-            self.calls.close(&self.closed_status());
+            self.fail_calls();
+        }
+    }
+
+    /// Fails the calls on all lanes of a connection that is closed.
+    ///
+    /// A caller checks under the lock of its lane that the connection is open. It therefore fails by itself, or this method finds its call.
+    pub(super) fn fail_calls(&self) {
+        let status = self.closed_status();
+        for outbox in self.outboxes() {
+            fail_all(&outbox, &status);
         }
     }
 
@@ -211,12 +248,14 @@ impl<L: Link> State<L> {
     /// that data.
     pub(super) async fn on_lost(&self, broken: &Broken) {
         if self.refuse(self.lost_status(broken)) {
+            // The task of a lane does not notice received data while a caller listens, and that caller may not run for a long time.
+            self.outboxes().iter().for_each(|outbox| outbox.wake());
             let mut readers = self.readers.subscribe();
             let read = timeout(LAST_READ_TIMEOUT, readers.wait_for(|readers| *readers == 0));
             if read.await.is_err() {
                 tracing::debug!(peer = %self.link.peer(), "responses were left unread at the end of a connection");
             }
-            self.calls.close(&self.closed_status());
+            self.fail_calls();
         }
     }
 

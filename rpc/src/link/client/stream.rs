@@ -33,7 +33,7 @@ pub(super) async fn call<L: Link>(
     set_priority(&mut send, request.priority);
     let mut writer = CallWriter::new(
         send,
-        state.calls.stream_id(),
+        state.ids.for_stream(),
         request.codec,
         state.budget.clone(),
     );

@@ -7,6 +7,6 @@ mod outbox;
 mod pump;
 mod shared_pump;
 
-pub(super) use outbox::{Outbox, Put, Wake};
+pub(super) use outbox::{NotQueued, Outbox, Wake};
 pub(super) use pump::{Frames, LaneEnd, Pump};
 pub(super) use shared_pump::SharedPump;

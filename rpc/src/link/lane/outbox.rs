@@ -19,27 +19,28 @@ use crate::link::{
     limits::MAX_LANE_QUEUE_BYTES,
 };
 
-/// Queue of frames that wait to be written to a lane.
+/// Queue of frames that wait to be written to a lane. Its lock also guards a value of type `T`: on a client, the calls of the lane.
 ///
-/// The fields that each caller writes come first, so that they fill one cache line.
+/// The fields that each caller writes come first, so that they fill one cache line. Those that callers only read follow on other lines.
 #[repr(C, align(64))]
-pub(crate) struct Outbox {
-    queue: Mutex<Queue>,
+pub(crate) struct Outbox<T = ()> {
     /// Length of the queue, readable without the lock.
     ///
     /// It is written under the lock. Readers without the lock use it as an estimate only, so relaxed ordering suffices.
     queued_bytes: AtomicUsize,
+    queue: Mutex<Queue<T>>,
     /// Whether the lane has ended. Set under the lock of the queue, so that no frame is queued afterwards.
     closed: AtomicBool,
     /// Whether the lane only completes the calls that it already carries.
     retired: AtomicBool,
-    room: Notify,
     budget: Budget,
+    room: Notify,
 }
 
-#[derive(Default)]
-struct Queue {
+#[repr(C)]
+struct Queue<T> {
     bytes: BytesMut,
+    calls: T,
     /// Waker of the pump's task while the pump waits for frames.
     pump: Option<Waker>,
 }
@@ -64,21 +65,23 @@ pub(crate) enum Wake {
     Never,
 }
 
-/// Result of queueing a frame.
+/// Reason why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Put {
-    /// The frame was queued.
-    Queued,
+pub(crate) enum NotQueued {
     /// The queue is full.
     Full,
     /// The lane has ended.
     Closed,
 }
 
-impl Outbox {
-    pub(crate) fn new(budget: Budget) -> Arc<Self> {
+impl<T> Outbox<T> {
+    pub(crate) fn new(budget: Budget, calls: T) -> Arc<Self> {
         Arc::new(Self {
-            queue: Mutex::default(),
+            queue: Mutex::new(Queue {
+                bytes: BytesMut::new(),
+                calls,
+                pump: None,
+            }),
             queued_bytes: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
             retired: AtomicBool::new(false),
@@ -118,24 +121,42 @@ impl Outbox {
         !self.is_closed() && !self.is_retired()
     }
 
-    /// Queues the frame that `fill` writes, if the queue is below its limit.
+    /// Queues the frame that `fill` writes, if the queue is below its limit. `fill` returns when to wake the pump, and the result of this
+    /// method.
     ///
     /// One frame may exceed the limit, but no frame is queued above it.
-    pub(crate) fn try_put(&self, wake: Wake, fill: impl FnOnce(&mut BytesMut)) -> Put {
+    #[inline]
+    pub(crate) fn try_put<R>(
+        &self,
+        fill: impl FnOnce(&mut BytesMut, &mut T) -> Result<(Wake, R), NotQueued>,
+    ) -> Result<R, NotQueued> {
         let mut queue = self.lock();
         if self.is_closed() {
-            return Put::Closed;
+            return Err(NotQueued::Closed);
         }
         if queue.bytes.len() >= MAX_LANE_QUEUE_BYTES {
-            return Put::Full;
+            return Err(NotQueued::Full);
         }
-        self.put_locked(&mut queue, wake, fill);
-        Put::Queued
+        let Queue { bytes, calls, .. } = &mut *queue;
+        let before = bytes.len();
+        let (wake, result) = fill(bytes, calls)?;
+        self.on_queued(&mut queue, before, wake);
+        Ok(result)
     }
 
     /// Queues the frames that `fill` writes, regardless of the limit. Use it only for frames whose number is bounded elsewhere.
     pub(crate) fn put(&self, wake: Wake, fill: impl FnOnce(&mut BytesMut)) {
-        self.put_locked(&mut self.lock(), wake, fill);
+        let mut queue = self.lock();
+        if !self.is_closed() {
+            let before = queue.bytes.len();
+            fill(&mut queue.bytes);
+            self.on_queued(&mut queue, before, wake);
+        }
+    }
+
+    /// Lends the calls of the lane to `access`, under the lock of the queue.
+    pub(crate) fn calls<R>(&self, access: impl FnOnce(&mut T) -> R) -> R {
+        access(&mut self.lock().calls)
     }
 
     /// Waits until the queue is below its limit or the lane has ended.
@@ -164,12 +185,9 @@ impl Outbox {
         }
     }
 
-    fn put_locked(&self, queue: &mut Queue, wake: Wake, fill: impl FnOnce(&mut BytesMut)) {
-        if self.is_closed() {
-            return;
-        }
-        let before = queue.bytes.len();
-        fill(&mut queue.bytes);
+    /// Counts the frames that were added to a queue of `before` bytes, and wakes the pump.
+    #[inline]
+    fn on_queued(&self, queue: &mut Queue<T>, before: usize, wake: Wake) {
         let more_bytes = counted(queue.bytes.len()) - counted(before);
         if more_bytes > 0 {
             self.budget.add(more_bytes);
@@ -177,10 +195,8 @@ impl Outbox {
         self.budget.on_lane_frame();
         self.queued_bytes
             .store(queue.bytes.len(), Ordering::Relaxed);
-        if wake == Wake::Never {
-            return;
-        }
-        match queue.pump.take() {
+        // `take_if` writes nothing while the pump is awake, so its cache line stays shared.
+        match queue.pump.take_if(|_| wake != Wake::Never) {
             Some(pump) if wake == Wake::Last => wake_last(&pump),
             Some(pump) => pump.wake(),
             None => {}
@@ -233,12 +249,12 @@ impl Outbox {
     }
 
     #[inline]
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl fmt::Debug for Outbox {
+impl<T> fmt::Debug for Outbox<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outbox").finish_non_exhaustive()
     }
@@ -252,9 +268,9 @@ pub(super) fn wake_last(task: &Waker) {
 }
 
 /// Closes the queue of a lane when it is dropped, because no pump writes the queue any more.
-pub(crate) struct CloseOnDrop(pub(crate) Arc<Outbox>);
+pub(crate) struct CloseOnDrop<T>(pub(crate) Arc<Outbox<T>>);
 
-impl Drop for CloseOnDrop {
+impl<T> Drop for CloseOnDrop<T> {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -272,7 +288,7 @@ mod tests {
 
     #[test]
     fn the_buffer_is_small_on_an_idle_lane_and_large_on_a_busy_one() {
-        let outbox = Outbox::new(Budget::new(|_| {}));
+        let outbox = Outbox::new(Budget::new(|_| {}), ());
         let cx = Context::from_waker(Waker::noop());
         let capacity_after = |bytes: usize| {
             outbox.put(Wake::Now, |out| out.extend_from_slice(&vec![7; bytes]));

@@ -31,6 +31,9 @@ const FULL_WRITE_BYTES: usize = 2400;
 
 /// Handles the frames that arrive on a lane.
 pub(crate) trait Frames: Send {
+    /// Value that the lane's [`Outbox`] guards.
+    type Calls: Send;
+
     /// Returns whether another frame can be handled now.
     ///
     /// After `false`, the implementation must make sure that the pump is woken later.
@@ -69,10 +72,10 @@ pub(crate) enum LaneEnd {
 /// Reads the frames of a lane and writes the frames in its [`Outbox`].
 ///
 /// The pump uses no timer. Frames that are queued while other tasks run are written together.
-pub(crate) struct Pump<S, R, F> {
+pub(crate) struct Pump<S, R, F: Frames> {
     pub(crate) send: S,
     reader: FrameReader<R>,
-    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) outbox: Arc<Outbox<F::Calls>>,
     pub(crate) frames: F,
     /// Data taken from the outbox that is not completely written.
     writing: Bytes,
@@ -87,7 +90,12 @@ pub(crate) struct Pump<S, R, F> {
 }
 
 impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
-    pub(crate) fn new(send: S, reader: FrameReader<R>, outbox: Arc<Outbox>, frames: F) -> Self {
+    pub(crate) fn new(
+        send: S,
+        reader: FrameReader<R>,
+        outbox: Arc<Outbox<F::Calls>>,
+        frames: F,
+    ) -> Self {
         Self {
             send,
             reader,

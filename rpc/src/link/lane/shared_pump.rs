@@ -1,6 +1,6 @@
 //! Shares the pump of a client's lane between the lane's task and callers.
 //!
-//! A caller that is alone on its connection runs the pump itself: it writes its request and reads its response without waking the lane's
+//! A caller that is alone on its lane runs the pump itself: it writes its request and reads its response without waking the lane's
 //! task. This saves one wake-up in each direction. It also avoids waking another worker thread: tokio runs at most three tasks in a row
 //! that wake each other on one thread, and without this the task that sends the next request would be the fourth.
 //!
@@ -15,14 +15,14 @@
 //! 3. **The task takes reading back.** Every poll of the pump by rule 1 reads first and thereby registers the task again. A caller that
 //!    has called `listen` must therefore take the pump and poll it when it is woken, or call [`Taken::wake_task`] when it is dropped.
 //!
-//! A caller listens only if its call is the only one on the lanes, which it checks while it holds the pump. The table of calls has a lock,
+//! A caller listens only if its call is the only one on the lane, which it checks while it holds the pump. The table of calls has a lock,
 //! so a second call either was in the table before that check, and then the first caller does not listen, or it finds the first call in
-//! the table. In the latter case it does not try to take a pump. It queues its frame in a way that wakes the task of its lane. If both calls
-//! are on the same lane, the task thereby takes reading back.
+//! the table. In the latter case it does not try to take the pump. It queues its frame in a way that wakes the task, which thereby takes
+//! reading back.
 //!
 //! If [`SharedPump::try_take`] finds the mutex locked, a caller that listens needs to do nothing. The holder locked the mutex after the
 //! caller began to listen. It either takes reading back by rule 3, or wakes the task, or finds the queue full. In the last case the task is
-//! waiting for room to write, and reads as soon as it is woken for that. A caller that wants to write queues its frame in a way that wakes
+//! waiting for room to write, and reads as soon as it is woken for that. A caller that has queued a frame and wants to write it wakes
 //! the task. The lock of the queue orders this with the holder: the holder finds the frame, or has registered the task before.
 
 use std::{
@@ -38,9 +38,9 @@ use super::{
 use crate::link::io::{RecvHalf, SendHalf};
 
 /// Pump of a lane that callers can run instead of the lane's task.
-pub(crate) struct SharedPump<S, R, F>(Mutex<State<S, R, F>>);
+pub(crate) struct SharedPump<S, R, F: Frames>(Mutex<State<S, R, F>>);
 
-struct State<S, R, F> {
+struct State<S, R, F: Frames> {
     /// Set while the task of the lane runs.
     pump: Option<Pump<S, R, F>>,
     /// Waker of the task. Set by its first poll.
@@ -119,7 +119,7 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Drop for UnshareOnDrop<'_, S, R, F> {
 }
 
 /// Pump that a caller has taken from the task of the lane.
-pub(crate) struct Taken<'a, S, R, F> {
+pub(crate) struct Taken<'a, S, R, F: Frames> {
     state: MutexGuard<'a, State<S, R, F>>,
     task: Waker,
 }
@@ -255,6 +255,8 @@ mod tests {
     struct Nothing;
 
     impl Frames for Nothing {
+        type Calls = ();
+
         fn on_frame(&mut self, _: Header, _: &[u8], _: &Bytes) -> Result<(), ReadError> {
             Ok(())
         }
@@ -263,7 +265,7 @@ mod tests {
     #[tokio::test]
     async fn the_task_completes_what_a_caller_has_begun() {
         let budget = Budget::new(|_| {});
-        let (stream, outbox) = (Narrow::default(), Outbox::new(budget.clone()));
+        let (stream, outbox) = (Narrow::default(), Outbox::new(budget.clone(), ()));
         let shared = Arc::new(SharedPump::new());
         assert!(shared.try_take().is_none(), "the task does not run yet");
         let pump = Pump::new(

@@ -117,6 +117,8 @@ impl Accounts {
 /// from removing the new one.
 pub(super) struct Calls {
     table: Mutex<Table>,
+    /// Number of calls in the table. Written under its lock.
+    len: AtomicUsize,
     limits: Limits,
     peer_calls: Arc<CallCount>,
 }
@@ -141,12 +143,13 @@ impl Calls {
     pub(super) fn new(limits: Limits, peer_calls: Arc<CallCount>) -> Self {
         Self {
             table: Mutex::default(),
+            len: AtomicUsize::new(0),
             limits,
             peer_calls,
         }
     }
 
-    /// Returns the number of calls in flight.
+    /// Returns the number of calls in flight. The lock orders this with the end of a call, so that a drain cannot miss the last one.
     pub(super) fn len(&self) -> usize {
         self.lock().running.len()
     }
@@ -157,11 +160,12 @@ impl Calls {
     /// The id is zero or in use.
     #[inline]
     pub(super) fn check_id(&self, id: RequestId) -> Result<usize, WireError> {
-        let table = self.lock();
-        if id.0 == [0; 16] || table.running.contains_key(&id) {
+        // Handlers that do not wait never enter the table. It is empty while there are only such handlers, and then needs no lock.
+        let calls = self.len.load(Ordering::Acquire);
+        if id.0 == [0; 16] || calls > 0 && self.lock().running.contains_key(&id) {
             return Err(WireError::RequestId);
         }
-        Ok(table.running.len())
+        Ok(calls)
     }
 
     /// Returns the place of a new call while `calls` calls are in flight on this connection.
@@ -218,6 +222,7 @@ impl Calls {
             Entry::Occupied(_) => return Err(WireError::RequestId),
         };
         table.next_serial += 1;
+        self.count(&table);
         drop(table);
         self.peer_calls.add(place);
         Ok(serial)
@@ -225,11 +230,7 @@ impl Calls {
 
     /// Removes a call, unless it was cancelled already.
     pub(super) fn end(&self, id: RequestId, serial: u64, place: Place) {
-        if let Entry::Occupied(call) = self.lock().running.entry(id)
-            && call.get().serial == serial
-        {
-            call.remove();
-        }
+        self.remove_if(id, |call| call.serial == serial);
         self.peer_calls.sub(place);
     }
 
@@ -249,13 +250,28 @@ impl Calls {
     ///
     /// The call is removed immediately, because the client may already have begun another call in its place.
     pub(super) fn cancel(&self, id: RequestId) {
-        let call = match self.lock().running.entry(id) {
-            Entry::Occupied(call) if call.get().task.is_some() => call.remove(),
-            _ => return,
-        };
-        if let Some(task) = call.task {
+        if let Some(task) = self.remove_if(id, |call| call.task.is_some()) {
             task.abort();
         }
+    }
+
+    /// Removes a call that meets a condition, and returns its task.
+    fn remove_if(
+        &self,
+        id: RequestId,
+        condition: impl FnOnce(&Running) -> bool,
+    ) -> Option<AbortHandle> {
+        let mut table = self.lock();
+        let call = match table.running.entry(id) {
+            Entry::Occupied(call) if condition(call.get()) => call.remove(),
+            _ => return None,
+        };
+        self.count(&table);
+        call.task
+    }
+
+    fn count(&self, table: &Table) {
+        self.len.store(table.running.len(), Ordering::Release);
     }
 
     /// Aborts the tasks of all calls at the end of the connection.
@@ -285,3 +301,30 @@ const LIMIT_TOLERANCE: usize = 2;
 
 /// Number of calls that are accepted in addition, for small limits. It equals the number of streams that are reserved for lanes.
 const EXTRA_CALLS: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_id_is_in_use_until_its_call_ends_or_is_cancelled() {
+        let calls = Calls::new(Limits::default(), Arc::new(CallCount::new(10)));
+        let (id, other) = (RequestId([1; 16]), RequestId([2; 16]));
+        assert_eq!(
+            calls.check_id(RequestId([0; 16])),
+            Err(WireError::RequestId)
+        );
+        for is_cancelled in [false, true] {
+            let serial = calls.begin(id, Place::Normal).unwrap();
+            calls.set_task(id, serial, tokio::spawn(async {}).abort_handle());
+            assert_eq!(calls.check_id(id), Err(WireError::RequestId));
+            assert_eq!(calls.check_id(other), Ok(1));
+            if is_cancelled {
+                calls.cancel(id);
+            } else {
+                calls.end(id, serial, Place::Normal);
+            }
+            assert_eq!(calls.check_id(id), Ok(0));
+        }
+    }
+}

@@ -11,12 +11,13 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, timeout};
 
 use super::{
+    calls::Place,
     state::{ActiveCall, State, deadline},
     stream::{sleep_past, write_response},
 };
 use crate::{
-    call::{Body, Codec, Response},
-    dispatch::Dispatch,
+    call::{Codec, Response},
+    dispatch::{Dispatch, Exchange},
     link::{
         budget::unread_exceeded,
         io::{Broken, Link, SendHalf, StreamCode},
@@ -27,7 +28,7 @@ use crate::{
     },
     method::Priority,
     observe,
-    server::{HandlerFuture, Shortcuts, Started, too_many_trailers},
+    server::{Shortcuts, Shortened, Started, too_many_trailers},
     status::{Result, Status},
     wire::{
         self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
@@ -48,7 +49,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
 ) {
     let mut send = ResetOnDrop::new(send);
     set_priority(&mut send, priority);
-    let outbox = Outbox::new(state.budget.clone());
+    let outbox = Outbox::new(state.budget.clone(), ());
     if let Err(error) = state.add_lane(&outbox) {
         return state.break_protocol(&error);
     }
@@ -137,6 +138,8 @@ struct Requests<L: Link, D> {
 }
 
 impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
+    type Calls = ();
+
     /// Returns false while too many responses are queued, because the client does not read them. No more requests are read then.
     fn ready(&self) -> bool {
         !self.outbox.is_full() && self.responses.len() < MAX_LANE_QUEUE_BYTES
@@ -190,25 +193,36 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 return Ok(());
             }
         };
-        // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
-        let message = || Bytes::copy_from_slice(message);
-        let direct = self.state.method(&head)?.descriptor().and_then(|method| {
-            self.shortcuts
-                .start(&*self.state.dispatch, method, |direct| {
-                    direct.begin(codec, message(), deadline(&head))
-                })
-        });
-        let (started, deadline) = match direct {
-            Some(direct) => direct,
-            None => {
-                let request = self.state.request(head, codec, Body::one(message()))?;
-                let deadline = request.deadline;
-                (
-                    HandlerFuture::new(&self.state.dispatch, request).start(),
-                    deadline,
-                )
-            }
+        let (dispatch, method) = (&self.state.dispatch, self.state.method(&head)?);
+        let mut exchange = Exchange {
+            codec,
+            // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
+            message: Bytes::copy_from_slice(message),
+            deadline: deadline(&head),
         };
+        let shortened = self.shortcuts.start(&**dispatch, &method, &mut exchange);
+        if matches!(shortened, Shortened::Answered) && fits_frame(0, &exchange.message) {
+            if !header.oneway {
+                put_response(&mut self.responses, id, codec, |_| {}, &exchange.message);
+            }
+            return Ok(());
+        }
+        let request = |body| self.state.request(method, head, codec, body);
+        let (started, deadline) = shortened.into_started(dispatch, exchange, request);
+        self.finish(header, codec, place, started, deadline)
+    }
+
+    /// Queues the result of a call that has started, or spawns the task that completes the call.
+    #[inline(never)]
+    fn finish(
+        &mut self,
+        header: Header,
+        codec: Codec,
+        place: Place,
+        started: Started,
+        deadline: Option<Instant>,
+    ) -> Result<(), WireError> {
+        let id = header.id;
         let call = match started {
             Started::Waits(call) => call,
             Started::Done(result) => {
@@ -293,23 +307,37 @@ fn put_result(
         response.body = response.body.with_trailers(trailers);
         return Some(response);
     };
-    let head = response.metadata.size_bytes() + trailers.size_bytes() + HEAD_ROOM_BYTES;
     if !wire::metadata_fits(&trailers) {
         put_status(out, id, &too_many_trailers());
         return None;
     }
-    if head + message.len() > MAX_HEAD_BYTES {
+    if !fits_frame(
+        response.metadata.size_bytes() + trailers.size_bytes(),
+        message,
+    ) {
         response.body = response.body.with_trailers(trailers);
         return Some(response);
     }
-    put_frame(out, FrameType::Response, Some(codec), false, id, |out| {
-        wire::put_call(
-            out,
-            |out| ResponseHead::encode(&response.metadata, &trailers, out),
-            message,
-        );
-    });
+    let head = |out: &mut BytesMut| ResponseHead::encode(&response.metadata, &trailers, out);
+    put_response(out, id, codec, head, message);
     None
+}
+
+const fn fits_frame(metadata_bytes: usize, message: &[u8]) -> bool {
+    HEAD_ROOM_BYTES + metadata_bytes + message.len() <= MAX_HEAD_BYTES
+}
+
+#[inline]
+fn put_response(
+    out: &mut BytesMut,
+    id: RequestId,
+    codec: Codec,
+    head: impl FnOnce(&mut BytesMut),
+    message: &[u8],
+) {
+    put_frame(out, FrameType::Response, Some(codec), false, id, |out| {
+        wire::put_call(out, head, message);
+    });
 }
 
 fn put_status(out: &mut BytesMut, id: RequestId, status: &Status) {

@@ -63,17 +63,14 @@ impl<L: Link, D: Dispatch> State<L, D> {
         }
     }
 
-    /// Creates the request of a Request frame.
-    ///
-    /// # Errors
-    /// No service in the hello has a method with this number.
+    /// Creates the request of a Request frame for its [`method`](Self::method).
     pub(super) fn request(
         &self,
+        method: Method,
         head: RequestHead<'_>,
         codec: Codec,
         body: Body,
-    ) -> Result<Request, WireError> {
-        let method = self.method(&head)?;
+    ) -> Request {
         let deadline = deadline(&head);
         let known = method.descriptor();
         let mut request = Request {
@@ -92,7 +89,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
         if let Some(known) = known {
             request.resolve_to(known);
         }
-        Ok(request)
+        request
     }
 
     /// Returns the method of a Request frame.

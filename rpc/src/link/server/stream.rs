@@ -65,8 +65,8 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
             return;
         }
     };
-    let mut request = match state.request(head, codec, Body::empty()) {
-        Ok(request) => request,
+    let mut request = match state.method(&head) {
+        Ok(method) => state.request(method, head, codec, Body::empty()),
         Err(error) => {
             writer.reset(StreamCode::Protocol);
             return state.break_protocol(&error);

@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     fmt,
     future::poll_fn,
+    mem::{self, ManuallyDrop},
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -230,17 +231,20 @@ impl<R: RecvHalf> FrameReader<R> {
                 charged.map_err(|exceeded| ReadError::Limit(inbound_exceeded(exceeded)))?;
             }
         }
-        let mut chunks = [const { Bytes::new() }; CHUNKS];
-        let count = ready!(self.half.poll_read(cx, &mut chunks)).map_err(ReadError::Broken)?;
+        // Empty chunks own nothing, but dropping each costs a call. Filled chunks are taken out below, or dropped after an error.
+        let mut chunks = ManuallyDrop::new([const { Bytes::new() }; CHUNKS]);
+        let count = match ready!(self.half.poll_read(cx, &mut *chunks)) {
+            Ok(count) => count,
+            Err(broken) => {
+                drop(ManuallyDrop::into_inner(chunks));
+                return Poll::Ready(Err(ReadError::Broken(broken)));
+            }
+        };
         if count == 0 {
             self.ended = true;
         }
-        self.chunks.extend(
-            chunks
-                .into_iter()
-                .take(count)
-                .filter(|chunk| !chunk.is_empty()),
-        );
+        let filled = chunks.iter_mut().take(count).map(mem::take);
+        self.chunks.extend(filled.filter(|chunk| !chunk.is_empty()));
         Poll::Ready(Ok(()))
     }
 

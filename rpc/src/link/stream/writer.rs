@@ -364,6 +364,7 @@ pub(crate) fn set_priority(send: &mut impl SendHalf, priority: Priority) {
 }
 
 /// Appends a frame whose payload `fill` writes.
+#[inline]
 pub(crate) fn put_frame(
     out: &mut BytesMut,
     kind: FrameType,

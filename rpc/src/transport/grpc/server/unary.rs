@@ -3,7 +3,7 @@
 //! These calls need no body streams, and no task or boxed future unless their handler waits. All other calls, and all errors in headers,
 //! take the general path in the module `respond`.
 
-use std::{future::ready, mem, sync::Arc};
+use std::{future::ready, sync::Arc};
 
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
@@ -17,9 +17,11 @@ use super::{
     respond::{cannot_send, respond_with, start},
 };
 use crate::{
-    call::{Body, Codec, Response},
+    call::{Codec, Response},
+    dispatch::Exchange,
+    metadata::Metadata,
     method::Shape,
-    server::{HandlerFuture, Shortcuts, Started},
+    server::{Shortcuts, Shortened, Started},
     transport::grpc::{
         http2::RecvBody,
         protocol::{PREFIX_BYTES, framed, headers, is_one_message, status},
@@ -66,23 +68,25 @@ impl Unary {
         shortcuts: &mut Shortcuts,
         mut respond: SendResponse<Chunk>,
     ) {
-        let Self { head, mut message } = self;
+        let Self { head, message } = self;
         let (router, method) = (&connection.shared.router, head.method.clone());
         let (call, refusal) = InFlight::begin(connection, method.path());
         if let Some(status) = refusal {
             let answer = ready(refused(&status).map(ResponseBody::Router));
             return start(respond_with(Arc::clone(connection), respond, call, answer));
         }
-        let direct = method.descriptor().and_then(|method| {
-            shortcuts.start(&**router, method, |direct| {
-                direct.begin(Codec::Protobuf, mem::take(&mut message), head.deadline)
-            })
-        });
-        let (started, deadline) = direct.unwrap_or_else(|| {
-            let request = head.into_request(connection.peer.clone(), Body::one(message));
-            let deadline = request.deadline;
-            (HandlerFuture::new(router, request).start(), deadline)
-        });
+        let mut exchange = Exchange {
+            codec: Codec::Protobuf,
+            message,
+            deadline: head.deadline,
+        };
+        let shortened = shortcuts.start(&**router, &method, &mut exchange);
+        if matches!(shortened, Shortened::Answered) && is_small(&exchange.message) {
+            let none = &Metadata::new();
+            return send(&mut respond, none, &exchange.message, none, &call);
+        }
+        let request = |body| head.into_request(connection.peer.clone(), body);
+        let (started, deadline) = shortened.into_started(router, exchange, request);
         let reply = move |result| {
             let response = Reply::plain(method, deadline).with(result);
             response.map(ResponseBody::Router)
@@ -111,27 +115,40 @@ fn send_small(
     mut response: Response,
     call: &Arc<InFlight>,
 ) -> Option<Response> {
-    let message = response.body.as_one();
-    let Some(message) = message.filter(|message| PREFIX_BYTES + message.len() <= UNWATCHED_BYTES)
-    else {
-        return Some(response);
-    };
-    let message = framed(message);
     let trailers = response.body.take_trailers();
-    if !metadata_fits(&trailers) {
-        response.body = response.body.with_trailers(trailers);
-        return Some(response);
+    match response.body.as_one() {
+        Some(message) if is_small(message) && metadata_fits(&trailers) => {
+            send(respond, &response.metadata, message, &trailers, call);
+            None
+        }
+        _ => {
+            response.body = response.body.with_trailers(trailers);
+            Some(response)
+        }
     }
+}
+
+const fn is_small(message: &[u8]) -> bool {
+    PREFIX_BYTES + message.len() <= UNWATCHED_BYTES
+}
+
+/// Passes a complete response with a small message to `h2`.
+fn send(
+    respond: &mut SendResponse<Chunk>,
+    metadata: &Metadata,
+    message: &[u8],
+    trailers: &Metadata,
+    call: &Arc<InFlight>,
+) {
     let mut head = http::Response::new(());
     head.headers_mut()
         .insert(CONTENT_TYPE, headers::CONTENT_TYPE);
-    headers::write(&response.metadata, head.headers_mut());
+    headers::write(metadata, head.headers_mut());
     let sent = respond.send_response(head, false).and_then(|mut stream| {
-        stream.send_data(Chunk::new(message, call), false)?;
-        stream.send_trailers(status::ok(&trailers))
+        stream.send_data(Chunk::new(framed(message), call), false)?;
+        stream.send_trailers(status::ok(trailers))
     });
     if let Err(error) = sent {
         cannot_send(respond, &error);
     }
-    None
 }
