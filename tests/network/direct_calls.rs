@@ -106,9 +106,11 @@ async fn a_stream_answers_a_call_by_path_on_a_lane() {
     let connection = dial(&server).await;
     let number = |number| Bytes::from(vec![8, number]);
     let request = Request::by_path("/direct.v1.Actor/Count", Body::one(number(2)));
-    let mut body = connection.dispatch(request).await.unwrap().body;
+    let response = timeout(PATIENCE, connection.dispatch(request)).await;
+    let mut body = response.unwrap().unwrap().body;
     for expected in [Some(number(1)), Some(number(2)), None] {
-        assert_eq!(body.next().await.transpose().unwrap(), expected);
+        let next = timeout(PATIENCE, body.next()).await.unwrap();
+        assert_eq!(next.transpose().unwrap(), expected);
     }
 }
 

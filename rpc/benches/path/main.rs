@@ -16,6 +16,7 @@ use blixard_rpc::{
     link::{CallCount, Connection, Limits, LivenessConfig, Peaks, Services, serve},
     middleware::{Authorize, Caller, Deadline, Limit, Measure, Retry, Trace},
     observe::Metrics,
+    runner::{Carry, Gate, Migration, MigrationStrategy, Transport},
 };
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -43,7 +44,7 @@ impl Bench for Answers {
 
 const PAYLOAD: &[u8] = &[7; 64];
 
-const USAGE: &str = "path frames|grpc|items|lane|memory|authorize|deadline|limit|measure|retry|trace IN_FLIGHT CALLS";
+const USAGE: &str = "path frames|grpc|items|lane|memory|authorize|compression|deadline|gate|limit|measure|retry|trace IN_FLIGHT CALLS";
 
 fn main() -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -104,7 +105,13 @@ fn layered(router: Router, name: &str) -> Outcome<Router> {
     Ok(match name {
         "memory" => router,
         "authorize" => router.layer(Authorize::new(|_: &Caller<'_>| Ok(()))),
+        #[cfg(feature = "grpc")]
+        "compression" => router.layer(blixard_rpc::transport::grpc::Compression::new()),
         "deadline" => router.layer(Deadline::default_of(Duration::from_secs(60))),
+        "gate" => {
+            let migration = Migration::new(MigrationStrategy::new(Carry::Iroh));
+            router.layer(Gate::new(Transport::Iroh, migration))
+        }
         "limit" => router.layer(Limit::new("bench", 1000)),
         "measure" => router.layer(Measure::server(&Metrics::new())),
         "retry" => router.layer(Retry::new()),

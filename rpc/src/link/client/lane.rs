@@ -180,6 +180,9 @@ pub(super) struct Responses<L: Link> {
 impl<L: Link> Frames for Responses<L> {
     type Calls = Calls<FrameReader<L::Recv>>;
 
+    /// After a drain, a call without an answer counts as not accepted, and may be sent again.
+    const READS_AFTER_END: bool = true;
+
     fn on_frame(
         &mut self,
         header: Header,
@@ -275,5 +278,26 @@ async fn read_large_response<L: Link>(state: &State<L>, recv: L::Recv) -> Result
         }
         Some(_) => Err(WireError::Unexpected("first frame of a server's stream").into()),
         None => Err(WireError::Truncated.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::ids::IdSource, *};
+    use crate::link::{budget::Budget, lane::Wake};
+
+    #[test]
+    fn a_retired_lane_ends_only_after_its_calls_and_its_last_frame() {
+        let calls = Calls::<()>::new(IdSource::new().for_lane());
+        let outbox = Outbox::new(Budget::new(|_| {}), calls);
+        assert!(!has_retired(&outbox));
+        let id = outbox.calls(|calls| calls.begin(Waker::noop().clone()));
+        outbox.retire();
+        assert!(!has_retired(&outbox));
+        outbox.calls(|calls| calls.abandon(Ids::slot(id)));
+        outbox.put(Wake::Now, |out| out.extend_from_slice(b"a one-way call"));
+        assert!(!has_retired(&outbox));
+        outbox.take(&Context::from_waker(Waker::noop())).unwrap();
+        assert!(has_retired(&outbox));
     }
 }

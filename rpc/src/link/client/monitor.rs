@@ -71,7 +71,7 @@ impl<L: Link> Drop for FailOnDrop<L> {
             "the runtime on which the connection to {} was made has ended: it must live as long as the calls",
             state.link.peer()
         )));
-        state.fail_calls();
+        state.fail_calls(&state.closed_status());
     }
 }
 

@@ -228,17 +228,16 @@ impl<L: Link> State<L> {
     /// Fails all calls and refuses further ones.
     pub(super) fn fail(&self, status: Status) {
         if self.refuse(status) {
-            self.fail_calls();
+            self.fail_calls(&self.closed_status());
         }
     }
 
     /// Fails the calls on all lanes of a connection that is closed.
     ///
     /// A caller checks under the lock of its lane that the connection is open. It therefore fails by itself, or this method finds its call.
-    pub(super) fn fail_calls(&self) {
-        let status = self.closed_status();
+    pub(super) fn fail_calls(&self, status: &Status) {
         for outbox in self.outboxes() {
-            fail_all(&outbox, &status);
+            fail_all(&outbox, status);
         }
     }
 
@@ -252,10 +251,13 @@ impl<L: Link> State<L> {
             self.outboxes().iter().for_each(|outbox| outbox.wake());
             let mut readers = self.readers.subscribe();
             let read = timeout(LAST_READ_TIMEOUT, readers.wait_for(|readers| *readers == 0));
+            let mut status = self.closed_status();
             if read.await.is_err() {
                 tracing::debug!(peer = %self.link.peer(), "responses were left unread at the end of a connection");
+                // The server may have answered any of the remaining calls.
+                status = status.with_accepted();
             }
-            self.fail_calls();
+            self.fail_calls(&status);
         }
     }
 

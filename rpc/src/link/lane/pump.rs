@@ -34,6 +34,9 @@ pub(crate) trait Frames: Send {
     /// Value that the lane's [`Outbox`] guards.
     type Calls: Send;
 
+    /// Whether frames that have arrived are still handled after a write has found that the connection has ended.
+    const READS_AFTER_END: bool = false;
+
     /// Returns whether another frame can be handled now.
     ///
     /// After `false`, the implementation must make sure that the pump is woken later.
@@ -125,7 +128,13 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
             match self.poll_write(cx) {
                 Ok(Write::Empty) if self.frames.is_done() => return Poll::Ready(LaneEnd::Finished),
                 Ok(_) => {}
-                Err(broken) => return Poll::Ready(LaneEnd::Failed(ReadError::Broken(broken))),
+                Err(broken) => {
+                    // No more data can arrive, so the window of the stream bounds this loop.
+                    if F::READS_AFTER_END && !matches!(broken, Broken::Stream(_)) {
+                        while let Ok(Read::More) = self.poll_read(cx) {}
+                    }
+                    return Poll::Ready(LaneEnd::Failed(ReadError::Broken(broken)));
+                }
             }
             match read {
                 Read::Ended => return Poll::Ready(LaneEnd::Finished),
@@ -235,4 +244,102 @@ enum Write {
     Empty,
     /// The stream has no room, or more frames are expected. The task that polled is woken to try again.
     Blocked,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use bytes::BytesMut;
+
+    use super::{super::outbox::Wake, *};
+    use crate::{
+        link::{budget::Budget, io::StreamCode, stream::put_frame},
+        wire::{FrameType, RequestId},
+    };
+
+    /// Both halves of a stream whose connection has ended after this data had arrived.
+    struct Ended(Bytes);
+
+    fn closed() -> Broken {
+        Broken::Closed(0, String::new())
+    }
+
+    impl SendHalf for Ended {
+        fn poll_write(
+            &mut self,
+            _: &mut Context<'_>,
+            _: &mut &mut [Bytes],
+        ) -> Poll<Result<(), Broken>> {
+            Poll::Ready(Err(closed()))
+        }
+
+        fn set_priority(&mut self, _: i32) {}
+
+        fn finish(&mut self) {}
+
+        fn reset(&mut self, _: StreamCode) {}
+
+        fn stopped(&mut self) -> impl Future<Output = ()> + Send + 'static {
+            std::future::ready(())
+        }
+    }
+
+    impl RecvHalf for Ended {
+        fn poll_read(
+            &mut self,
+            _: &mut Context<'_>,
+            chunks: &mut [Bytes],
+        ) -> Poll<Result<usize, Broken>> {
+            chunks[0] = mem::take(&mut self.0);
+            Poll::Ready((!chunks[0].is_empty()).then_some(1).ok_or_else(closed))
+        }
+
+        fn stop(&mut self, _: StreamCode) {}
+    }
+
+    struct Count<const READS: bool>(usize);
+
+    impl<const READS: bool> Frames for Count<READS> {
+        type Calls = ();
+        const READS_AFTER_END: bool = READS;
+
+        fn on_frame(&mut self, _: Header, _: &[u8], _: &Bytes) -> Result<(), ReadError> {
+            self.0 += 1;
+            Ok(())
+        }
+    }
+
+    /// Returns how many of 1000 received frames a pump handles if its first write fails.
+    fn handled<const READS: bool>() -> usize {
+        let frame = |out: &mut BytesMut| {
+            put_frame(
+                out,
+                FrameType::Pong,
+                None,
+                false,
+                RequestId([1; 16]),
+                |_| {},
+            )
+        };
+        let mut received = BytesMut::new();
+        (0..1000).for_each(|_| frame(&mut received));
+        let budget = Budget::new(|_| {});
+        let outbox = Outbox::new(budget.clone(), ());
+        outbox.put(Wake::Never, frame);
+        let reader = FrameReader::new(Ended(received.freeze()), budget);
+        let mut pump = Pump::new(Ended(Bytes::new()), reader, outbox, Count::<READS>(0));
+        let end = pump.poll(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(
+            end,
+            Poll::Ready(LaneEnd::Failed(ReadError::Broken(_)))
+        ));
+        pump.frames.0
+    }
+
+    #[test]
+    fn a_failed_write_leaves_no_responses_unread_and_begins_no_more_requests() {
+        assert_eq!(handled::<true>(), 1000);
+        assert_eq!(handled::<false>(), *FRAMES_PER_TURN.start());
+    }
 }

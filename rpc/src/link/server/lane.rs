@@ -207,7 +207,8 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             }
             return Ok(());
         }
-        let request = |body| self.state.request(method, head, codec, body);
+        let target = (method, exchange.deadline);
+        let request = |body| self.state.request(target, head, codec, body);
         let (started, deadline) = shortened.into_started(dispatch, exchange, request);
         self.finish(header, codec, place, started, deadline)
     }

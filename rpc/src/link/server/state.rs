@@ -63,15 +63,14 @@ impl<L: Link, D: Dispatch> State<L, D> {
         }
     }
 
-    /// Creates the request of a Request frame for its [`method`](Self::method).
+    /// Creates the request of a Request frame for its [`method`](Self::method) and its [`deadline`].
     pub(super) fn request(
         &self,
-        method: Method,
+        (method, deadline): (Method, Option<Instant>),
         head: RequestHead<'_>,
         codec: Codec,
         body: Body,
     ) -> Request {
-        let deadline = deadline(&head);
         let known = method.descriptor();
         let mut request = Request {
             method,

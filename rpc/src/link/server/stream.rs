@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 
-use super::state::State;
+use super::state::{State, deadline};
 use crate::{
     call::{Body, Response},
     dispatch::Dispatch,
@@ -66,7 +66,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         }
     };
     let mut request = match state.method(&head) {
-        Ok(method) => state.request(method, head, codec, Body::empty()),
+        Ok(method) => state.request((method, deadline(&head)), head, codec, Body::empty()),
         Err(error) => {
             writer.reset(StreamCode::Protocol);
             return state.break_protocol(&error);
