@@ -107,21 +107,14 @@ impl Batch {
         }
     }
 
-    /// Removes the next message.
+    /// Removes the next message, which must exist.
     #[cfg(feature = "grpc")]
     #[inline]
     pub(crate) fn drop_first(&mut self) {
+        let len_bytes = self.skip_prefix();
         match &mut self.0 {
             Messages::One(_) => *self = Self::EMPTY,
-            Messages::Many(messages) => {
-                let mut rest = &messages[..];
-                let _ = wire::take_message(&mut rest);
-                messages.advance(messages.len() - rest.len());
-            }
-            Messages::Prefixed(messages) => {
-                let rest = split_prefixed(messages).map_or(0, |(_, rest)| rest.len());
-                messages.advance(messages.len() - rest);
-            }
+            Messages::Many(messages) | Messages::Prefixed(messages) => messages.advance(len_bytes),
         }
     }
 

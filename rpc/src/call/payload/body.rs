@@ -66,10 +66,7 @@ impl Body {
     /// Creates a body with one message.
     #[must_use]
     pub const fn one(message: Bytes) -> Self {
-        Self {
-            kind: Kind::Single(Some(message)),
-            trailers: Metadata::new(),
-        }
+        Self::one_with(message, Metadata::new())
     }
 
     /// Creates a body with one message and its trailing metadata.

@@ -26,7 +26,7 @@ use crate::{
     dispatch::{BoxFuture, Dispatch},
     link::{
         io::Link,
-        lane::{NotQueued, Wake},
+        lane::{NotQueued, Outbox, Wake},
         limits::{HEAD_ROOM_BYTES, check_size},
         stream::{FrameReader, Side, put_frame, wire_status},
     },
@@ -280,7 +280,7 @@ impl<L: Link> Drop for LaneCall<'_, L> {
             // Queue the cancellation before the slot is freed: a retired lane ends as soon as no call waits on it. If the server has
             // answered in the meantime, it ignores the cancellation, and the table drops the answer.
             let outbox = &self.lane.outbox;
-            cancel::<L>(outbox, self.id);
+            cancel(outbox, self.id);
             drop(outbox.calls(|calls| calls.abandon(Ids::slot(self.id))));
         }
         if self.listens
@@ -296,11 +296,11 @@ struct CancelOnDrop<L: Link>(Arc<LaneOutbox<L>>, RequestId);
 
 impl<L: Link> Drop for CancelOnDrop<L> {
     fn drop(&mut self) {
-        cancel::<L>(&self.0, self.1);
+        cancel(&self.0, self.1);
     }
 }
 
-fn cancel<L: Link>(outbox: &LaneOutbox<L>, id: RequestId) {
+fn cancel<T>(outbox: &Outbox<T>, id: RequestId) {
     outbox.put(Wake::Now, |out| {
         put_frame(out, FrameType::Error, None, false, id, |_| {})
     });

@@ -149,19 +149,34 @@ impl<R> Calls<R> {
 
     /// Returns whether the call with this id waits for its answer. The id may come from the peer, so all of it is compared.
     #[inline]
-    pub(super) fn is_waiting(&self, id: RequestId) -> bool {
+    fn is_waiting(&self, id: RequestId) -> bool {
         let index = Ids::slot(id);
         let slot = self.slots.get(index as usize);
         slot.is_some_and(|slot| slot.is_waiting() && self.ids.with_slot(slot.sequence, index) == id)
     }
 
-    /// Stores the answer to the waiting call in a slot. Returns the waker of its caller, to be woken after the lock is released.
+    /// Stores the answer to a call. Returns the waker of its caller, to be woken after the lock is released.
+    ///
+    /// # Errors
+    /// Returns the answer if no call with this id waits, for example after a cancellation.
     #[inline]
-    pub(super) fn complete(&mut self, index: u32, answer: Answer<R>) -> Option<Waker> {
+    pub(super) fn complete(
+        &mut self,
+        id: RequestId,
+        answer: Answer<R>,
+    ) -> Result<Waker, Answer<R>> {
+        if !self.is_waiting(id) {
+            return Err(answer);
+        }
+        Ok(self.store(Ids::slot(id) as usize, answer))
+    }
+
+    #[inline]
+    fn store(&mut self, index: usize, answer: Answer<R>) -> Waker {
         self.woken += 1;
-        match mem::replace(&mut self.slots[index as usize].state, State::Done(answer)) {
-            State::Waiting(waker) => Some(waker),
-            State::Free(_) | State::Done(_) => None,
+        match mem::replace(&mut self.slots[index].state, State::Done(answer)) {
+            State::Waiting(waker) => waker,
+            State::Free(_) | State::Done(_) => unreachable!("only waiting calls are answered"),
         }
     }
 
@@ -190,9 +205,9 @@ impl<R> Slot<R> {
 pub(super) fn fail_all<R>(lane: &Outbox<Calls<R>>, status: &Status) {
     let mut wake = Vec::new();
     lane.calls(|calls| {
-        for index in (0..).take(calls.slots.len()) {
-            if calls.slots[index as usize].is_waiting() {
-                wake.extend(calls.complete(index, Answer::Failed(status.clone())));
+        for index in 0..calls.slots.len() {
+            if calls.slots[index].is_waiting() {
+                wake.push(calls.store(index, Answer::Failed(status.clone())));
             }
         }
     });
@@ -218,6 +233,8 @@ mod tests {
         assert_eq!(Ids::slot(other), Ids::slot(id), "the slot is reused");
         assert_ne!(other, id, "the id is not reused");
         assert!(!calls.is_waiting(id), "a late answer finds no call");
+        let late = Answer::Failed(Status::internal("late"));
+        assert!(calls.complete(id, late).is_err());
         assert!(calls.is_waiting(other));
     }
 

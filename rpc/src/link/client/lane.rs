@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 use super::{
     calls::{Answer, Calls, fail_all},
-    ids::Ids,
     patience::Patience,
     state::{LaneOutbox, ReadingTask, State},
 };
@@ -221,10 +220,8 @@ impl<L: Link> Frames for Responses<L> {
             self.outbox.calls(|calls| {
                 for (id, answer) in self.arrived.drain(..) {
                     // An answer without a waiting call is dropped, for example after a cancellation.
-                    if calls.is_waiting(id) {
-                        let caller = calls.complete(Ids::slot(id), answer);
-                        self.wake.extend(caller.filter(|_| self.caller != Some(id)));
-                    }
+                    let caller = calls.complete(id, answer).ok();
+                    self.wake.extend(caller.filter(|_| self.caller != Some(id)));
                 }
             });
             self.wake.drain(..).for_each(Waker::wake);
@@ -264,15 +261,15 @@ async fn read_large_response<L: Link>(state: &State<L>, recv: L::Recv) -> Result
             // The stream can fill its window before the caller reads it, so the connection's window must grow now.
             reader.allow_data();
             // If the call was cancelled, the reader is dropped, which stops the stream.
-            let mut answer = Some(Answer::Stream(Box::new((reader, head))));
-            let complete = |outbox: &Arc<LaneOutbox<L>>| {
-                outbox.calls(|calls| {
-                    let answer = answer.take_if(|_| calls.is_waiting(header.id))?;
-                    calls.complete(Ids::slot(header.id), answer)
-                })
-            };
-            if let Some(caller) = state.outboxes().iter().find_map(complete) {
-                caller.wake();
+            let mut answer = Answer::Stream(Box::new((reader, head)));
+            for outbox in state.outboxes() {
+                match outbox.calls(|calls| calls.complete(header.id, answer)) {
+                    Ok(caller) => {
+                        caller.wake();
+                        break;
+                    }
+                    Err(unclaimed) => answer = unclaimed,
+                }
             }
             Ok(())
         }
@@ -283,7 +280,10 @@ async fn read_large_response<L: Link>(state: &State<L>, recv: L::Recv) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::{super::ids::IdSource, *};
+    use super::{
+        super::ids::{IdSource, Ids},
+        *,
+    };
     use crate::link::{budget::Budget, lane::Wake};
 
     #[test]

@@ -26,7 +26,7 @@ use crate::link::{
 pub(crate) struct Outbox<T = ()> {
     /// Length of the queue, readable without the lock.
     ///
-    /// It is written under the lock. Readers without the lock use it as an estimate only, so relaxed ordering suffices.
+    /// It is written under the lock. Readers use it as an estimate, or take the lock first, so relaxed ordering suffices.
     queued_bytes: AtomicUsize,
     queue: Mutex<Queue<T>>,
     /// Whether the lane has ended. Set under the lock of the queue, so that no frame is queued afterwards.
