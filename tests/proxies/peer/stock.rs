@@ -1,5 +1,16 @@
 //! Unmodified tonic: its `Channel` with default settings, as generated clients use it.
 
+use std::{
+    error::Error as _,
+    iter::successors,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
+
+use futures_util::stream;
+use h2::Reason;
 use http::uri::PathAndQuery;
 use tonic::{
     Code, Request, Status,
@@ -26,10 +37,11 @@ impl Client for Stock {
 
     async fn call(&self, method: Method) -> Result<Held, String> {
         loop {
-            return match self.answer(method).await {
+            let was_read = Arc::default();
+            return match self.answer(method, Arc::clone(&was_read)).await {
                 Ok((text, held)) if text == TEXT => Ok(held),
                 Ok((text, _)) => Err(format!("answered {text:?}")),
-                Err(status) if was_not_sent(&status) => continue,
+                Err(status) if was_not_sent(&status, was_read.load(SeqCst)) => continue,
                 Err(status) => Err(format!("{:?}: {}", status.code(), status.message())),
             };
         }
@@ -39,38 +51,56 @@ impl Client for Stock {
 /// Returns whether tonic has not sent the call, because the connection had received a GOAWAY frame. Other libraries then use another
 /// connection, but tonic leaves that to its users. This happens with every server: with tonic's own server it affects about one of 200
 /// calls during a shutdown.
-fn was_not_sent(status: &Status) -> bool {
-    status.code() == Code::Cancelled && status.message() == "operation was canceled"
+///
+/// If the frame arrives between hyper's check of the connection and the opening of the stream, the error is the GOAWAY itself. A call that was
+/// sent has the same error if a server ends the connection without a warning. That is a failure; `was_read` tells the two apart.
+fn was_not_sent(status: &Status, was_read: bool) -> bool {
+    let is_go_away = successors(status.source(), |&error| error.source())
+        .filter_map(|error| error.downcast_ref::<h2::Error>())
+        .any(|it| it.is_go_away() && it.is_remote() && it.reason() == Some(Reason::NO_ERROR));
+    (is_go_away && !was_read)
+        || (status.code() == Code::Cancelled && status.message() == "operation was canceled")
 }
 
 impl Stock {
-    async fn answer(&self, method: Method) -> Result<(String, Held), Status> {
+    /// Makes the call, and sets `was_read` when tonic reads its message.
+    async fn answer(
+        &self,
+        method: Method,
+        was_read: Arc<AtomicBool>,
+    ) -> Result<(String, Held), Status> {
         let mut client = Grpc::new(self.0.clone());
         let ready = client.ready().await;
         ready.map_err(|error| Status::unavailable(format!("not ready: {error}")))?;
-        let mut request = Request::new(TEXT.to_owned());
+        // tonic's `unary` and `server_streaming` also turn their message into such a stream.
+        let mut request = Request::new(stream::once(async move {
+            was_read.store(true, SeqCst);
+            TEXT.to_owned()
+        }));
         request.set_timeout(PATIENCE);
         let path = |path| PathAndQuery::from_static(path);
         let texts = Texts::default();
         Ok(match method {
             Method::Say => {
-                let response = client.unary(request, path("/proxied.v1.Echo/Say"), texts);
+                let response =
+                    client.client_streaming(request, path("/proxied.v1.Echo/Say"), texts);
                 (response.await?.into_inner(), None)
             }
             Method::Slowly => {
-                let response = client.unary(request, path("/proxied.v1.Echo/Slowly"), texts);
+                let response =
+                    client.client_streaming(request, path("/proxied.v1.Echo/Slowly"), texts);
                 (response.await?.into_inner(), None)
             }
             Method::Listen => {
                 let path = path("/proxied.v1.Echo/Listen");
-                let response = client.server_streaming(request, path, texts).await?;
+                let response = client.streaming(request, path, texts).await?;
                 let mut stream = response.into_inner();
                 let first = stream.message().await?.unwrap_or_default();
                 (first, Some(Box::new(stream) as _))
             }
             Method::Refuse => {
                 let path = path("/proxied.v1.Echo/Refuse");
-                match client.unary(request, path, texts).await {
+                match client.client_streaming(request, path, texts).await {
                     Err(status) if status.message() == TEXT.repeat(LONG) => (TEXT.into(), None),
                     ended => (ended?.into_inner(), None),
                 }
