@@ -423,9 +423,10 @@ where
     let mut turn = LastTurn::default();
     let wakes = WakeFilter::new();
     let end = poll_fn(|cx| {
-        ready!(turn.poll(cx, monitor.places.taken(), monitor.receive_buffer.traffic()));
+        let in_flight = monitor.places.taken();
+        ready!(turn.poll(cx, in_flight, monitor.receive_buffer.traffic()));
         if let Some(runner) = &mut monitor.runner {
-            runner.begin_turn();
+            runner.begin_turn(in_flight);
             runner.step(&wakes);
         }
         loop {

@@ -26,7 +26,7 @@ use crate::{
     method::{Priority, Shape},
     status::{Result, Status},
     transport::grpc::{
-        http2::{CALLS_PER_WRITE, RecvBody, WakeFilter, lock},
+        http2::{Pace, RecvBody, WakeFilter, lock},
         protocol::{
             COPIED_BYTES,
             headers::{self, GRPC_ENCODING},
@@ -225,6 +225,7 @@ pub(super) struct Runner {
     due: VecDeque<Arc<Call>>,
     /// Calls of the current step. They stay here until its end, so that their callers are also woken after a panic.
     batch: Vec<Arc<Call>>,
+    pace: Pace,
 }
 
 impl Runner {
@@ -234,21 +235,24 @@ impl Runner {
             handover: Arc::clone(handover),
             due: VecDeque::new(),
             batch: Vec::new(),
+            pace: Pace::new(),
         }
     }
 
     /// Begins a turn of the task. The turn starts the calls that are queued now, and leaves later ones to the next turn.
-    pub(super) fn begin_turn(&mut self) {
+    pub(super) fn begin_turn(&mut self, in_flight: usize) {
         let mut queues = lock(&self.handover.0);
         queues.task = None;
         self.due.append(&mut queues.new);
+        drop(queues);
+        self.pace.count(self.due.len(), in_flight);
     }
 
     /// Continues the calls that `h2` has woken, and starts the calls for one write. Returns whether there were any. The task must then poll
     /// `h2`, and `wakes` is paused until it does.
     pub(super) fn step(&mut self, wakes: &WakeFilter) -> bool {
         mem::swap(&mut lock(&self.handover.0).woken, &mut self.batch);
-        let count = self.due.len().min(CALLS_PER_WRITE);
+        let count = self.due.len().min(self.pace.calls_per_write());
         self.batch.extend(self.due.drain(..count));
         if self.batch.is_empty() {
             return false;
@@ -306,6 +310,7 @@ mod tests {
         metadata::Metadata,
         transport::grpc::{
             GrpcConnector,
+            http2::CALLS_PER_WRITE,
             protocol::{framed, status},
         },
     };

@@ -3,6 +3,7 @@
 mod frame_scanner;
 mod gather;
 mod keep_alive;
+mod pace;
 mod receive_buffer;
 mod settings;
 mod stream;
@@ -14,11 +15,12 @@ mod windows;
 pub(super) use self::{
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
+    pace::{CALLS_PER_WRITE, Pace},
     receive_buffer::{Metered, ReceiveBuffer},
     settings::{client_builder, server_builder},
     stream::{Pump, ReceivedBody, RecvBody},
     traffic::{ClientSocket, lock},
-    turn::{CALLS_PER_WRITE, LastTurn},
+    turn::LastTurn,
     wake_filter::WakeFilter,
     windows::Windows,
 };

@@ -45,9 +45,5 @@ impl LastTurn {
     }
 }
 
-/// Maximum number of requests or responses that a connection creates before it writes them. The peer works on them while this side creates
-/// the next ones.
-pub(crate) const CALLS_PER_WRITE: usize = 20;
-
 /// Bytes per call and turn from which on packets are full without a delay.
 const BULK_BYTES: usize = 8 * 1024;

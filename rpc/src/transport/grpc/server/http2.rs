@@ -38,8 +38,8 @@ use crate::{
         admission::farewell,
         config::GrpcConfig,
         http2::{
-            CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer, RecvBody,
-            WakeFilter, Windows, server_builder,
+            CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, Pace, ReceiveBuffer,
+            RecvBody, WakeFilter, Windows, server_builder,
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
     },
@@ -126,6 +126,7 @@ where
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
+    let mut pace = Pace::new();
     let mut shortcuts = Shortcuts::default();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
@@ -178,7 +179,7 @@ where
                 Some(Ok(())) => {
                     // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
                     wakes.pause();
-                    start_batch(&mut batch, &connection, &mut shutdown, &mut shortcuts);
+                    start_batch(&mut batch, &mut pace, &connection, &mut shutdown, &mut shortcuts);
                 }
                 Some(Err(error)) => {
                     broke(&connection, &error);
@@ -220,12 +221,16 @@ where
 /// Starts calls until their responses should be written.
 fn start_batch(
     batch: &mut VecDeque<(http::Request<RecvBody>, SendResponse<Chunk>)>,
+    pace: &mut Pace,
     connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
     shortcuts: &mut Shortcuts,
 ) {
     let (begun, accounts) = (std::time::Instant::now(), &connection.accounts);
-    while let Some((mut request, respond)) = batch.pop_front() {
+    let waiting = batch.len();
+    while waiting - batch.len() < pace.calls_per_write()
+        && let Some((mut request, respond)) = batch.pop_front()
+    {
         if let Some(until) = shutdown.on_call() {
             let call = serve_call(Arc::clone(connection), request, respond);
             tokio::spawn(async move {
@@ -245,6 +250,13 @@ fn start_batch(
             break;
         }
     }
+    // Any number of further calls may wait behind a full batch.
+    let in_flight = if waiting < CALLS_PER_WRITE {
+        waiting
+    } else {
+        usize::MAX
+    };
+    pace.count(waiting - batch.len(), in_flight);
 }
 
 /// Time after which completed responses no longer wait for the other handlers of their batch.
