@@ -19,8 +19,12 @@ use crate::{
     wire::limits::{BATCH_BYTES, MAX_LENGTH_PREFIX_BYTES},
 };
 
-/// Size at which a batch is full, in bytes. The items of one more unit still fit into [`BATCH_BYTES`].
-const FULL_BYTES: usize = BATCH_BYTES - ITEMS_PER_UNIT * (SMALL_BYTES + MAX_LENGTH_PREFIX_BYTES);
+/// Size at which a batch is full, in bytes. iroh's task sends this much in one turn, 20 packets, while the next batch is encoded.
+const FULL_BYTES: usize = 28 * 1024;
+
+/// Size of a full batch with the items of one more unit, in bytes.
+const MAX_BYTES: usize = FULL_BYTES + ITEMS_PER_UNIT * (SMALL_BYTES + MAX_LENGTH_PREFIX_BYTES);
+const _: () = assert!(MAX_BYTES <= BATCH_BYTES);
 
 /// Maximum time spent on one batch. When producing the items takes longer, the batch is passed on as it is, and the task yields.
 const MAX_BATCH_TIME: Duration = Duration::from_millis(1);
@@ -102,7 +106,7 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
         }
         if mem::take(&mut self.was_full) {
             // The stream is probably still ready. A buffer that grows in steps would copy the batch once more.
-            self.batch.reserve(BATCH_BYTES);
+            self.batch.reserve(MAX_BYTES);
         }
         // A large message, or the reason why an item could not be encoded.
         let mut unbatched = None;
