@@ -96,6 +96,9 @@ const GOALS: &[Goal] = &[
     goal("gRPC, server streaming compared with tonic", Value::Ratio("items", GRPC, Figure::Rate), at_least(1.0)),
     goal("gRPC, client streaming compared with tonic", Value::Ratio("collect", GRPC, Figure::Rate), at_least(1.0)),
     goal("gRPC, p99 of small calls during 10 MiB calls in us", Value::Own("small-beside-huge", GRPC[0], Figure::P99), at_most(3000.0)),
+    goal("gRPC with TLS, p99 of small calls during 10 MiB calls in us",
+        Value::Own("small-beside-huge", GRPC_TLS[0], Figure::P99), at_most(3000.0)),
+    goal("gRPC, 8 in flight, calls/s compared with tonic", Value::Ratio("connections-1", GRPC, Figure::Rate), at_least(1.0)),
 ];
 
 const GRPC: [&str; 2] = ["ours-grpc", "tonic"];

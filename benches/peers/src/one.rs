@@ -78,14 +78,14 @@ pub(crate) const STACKS: &[Entry] = &[
     entry::<Tonic<true>>("tonic-tls", "tonic, TLS"),
     Entry {
         only: PAIRED,
-        ..entry::<Pair<Tonic<false>, OursGrpc<false>>>(
+        ..separable::<Pair<Tonic<false>, OursGrpc<false>>>(
             "tonic-to-ours",
             "tonic's client, our server",
         )
     },
     Entry {
         only: PAIRED,
-        ..entry::<Pair<OursGrpc<false>, Tonic<false>>>(
+        ..separable::<Pair<OursGrpc<false>, Tonic<false>>>(
             "ours-to-tonic",
             "our client, tonic's server",
         )
@@ -109,6 +109,9 @@ pub(crate) const PAIRED: &[&str] = &[
     "download",
     "items",
     "collect",
+    "connections-1",
+    "apart-1",
+    "apart-4",
 ];
 
 const fn separable<S: Stack>(name: &'static str, about: &'static str) -> Entry {

@@ -222,7 +222,7 @@ pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
 pub(crate) fn spread(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let quarter = sorted.len() / 4;
+    let quarter = (sorted.len() - 1) / 4;
     (sorted[sorted.len() - 1 - quarter] - sorted[quarter]) / 2.0 / median(sorted)
 }
 

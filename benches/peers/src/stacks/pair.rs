@@ -4,7 +4,7 @@ use crate::{Outcome, net::Net, stack::Stack};
 
 pub(crate) struct Pair<C, S> {
     client: C,
-    _server: S,
+    server: S,
 }
 
 impl<C: Stack, S: Stack> Stack for Pair<C, S> {
@@ -13,13 +13,18 @@ impl<C: Stack, S: Stack> Stack for Pair<C, S> {
     async fn start(net: Net) -> Outcome<Self> {
         let (mut client, server) = (C::start(net).await?, S::start(net).await?);
         client.redirect(&server.address()?)?;
-        Ok(Self {
-            client,
-            _server: server,
-        })
+        Ok(Self { client, server })
     }
 
     async fn connect(&self) -> Outcome<C::Client> {
         self.client.connect().await
+    }
+
+    fn address(&self) -> Outcome<String> {
+        self.server.address()
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.client.redirect(address)
     }
 }
