@@ -1,10 +1,11 @@
 //! [`CertificateFiles`]: a certificate and its key in files, which may be replaced at run time.
 
 use std::{
-    fs, io,
+    fs,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
-    time::SystemTime,
 };
 
 use tokio_rustls::rustls::{
@@ -17,8 +18,7 @@ use tokio_rustls::rustls::{
 use super::{certified::certified, error::Side};
 use crate::status::{OneLine, Result, Status};
 
-/// Certificate and key in files. Each handshake compares the times of the files, which takes microseconds, and reads the files again after a
-/// change.
+/// Certificate and key in files. Each handshake reads the files, which takes microseconds, and parses them again after a change.
 #[derive(Debug)]
 pub(super) struct CertificateFiles {
     side: Side,
@@ -33,8 +33,11 @@ struct Current {
     versions: [Version; 2],
 }
 
-/// Version of a file: its time of modification and its length, or `None` if the file is missing.
-type Version = Option<(SystemTime, u64)>;
+/// Version of a file: a hash of its content, or `None` if the file cannot be read.
+///
+/// The time of modification and the length are not enough. A renewed certificate usually keeps its length, the clock of a file system
+/// advances in steps, and some deployment tools give all files the same time.
+type Version = Option<u64>;
 
 impl CertificateFiles {
     /// Reads the files.
@@ -109,13 +112,17 @@ fn read(side: Side, [certificates, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedK
 }
 
 fn version(path: &Path) -> Version {
-    let found = path.metadata().ok()?;
-    Some((found.modified().ok()?, found.len()))
+    // A pipe can be read only once, at the start.
+    let content = path.is_file().then(|| fs::read(path))?.ok()?;
+    Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(content))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{env, process, time::Duration};
+    use std::{
+        env, process,
+        time::{Duration, UNIX_EPOCH},
+    };
 
     use rcgen::{
         BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd,
@@ -164,7 +171,10 @@ mod tests {
             let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
             params.not_after = date_time_ymd(until, 1, 1);
             let certificate = params.signed_by(&key, &authority).unwrap();
-            fs::write(at("new"), certificate.pem()).unwrap();
+            // All versions have the same length and the same time.
+            fs::write(at("new"), format!("{:\n<2000}", certificate.pem())).unwrap();
+            let new = fs::File::options().write(true).open(at("new"));
+            new.unwrap().set_modified(UNIX_EPOCH).unwrap();
             fs::rename(at("new"), at(file)).unwrap();
         };
         fs::write(at("key"), key.serialize_pem()).unwrap();
