@@ -97,11 +97,12 @@ const _: () = {
     }
     impl<__T: Attributes> __rpc::Service<__T> for __Attributes::AttributesService {
         const NAME: &'static str = "demo.v1.Everything";
-        fn descriptor() -> &'static __rpc::ServiceDescriptor {
-            &__SERVICE
-        }
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 2];
-        async fn serve(target: __rpc::Arc<__T>, mut call: __rpc::Call) -> __rpc::Answer {
+        ::blixard_rpc::__serve!(__T, __SERVICE);
+        async fn answer(
+            target: __rpc::Arc<__T>,
+            mut call: __rpc::Incoming,
+        ) -> __rpc::Outcome {
             let target = &*target;
             match call.index() {
                 0 => {

@@ -59,9 +59,6 @@ const _: () = {
     }
     impl<__T: Conditional> __rpc::Service<__T> for __Conditional::ConditionalService {
         const NAME: &'static str = "Conditional";
-        fn descriptor() -> &'static __rpc::ServiceDescriptor {
-            &__SERVICE
-        }
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[
             0,
             #[cfg(feature = "extra")]
@@ -69,7 +66,11 @@ const _: () = {
             { 1 },
             1 + ::core::cfg!(all(feature = "extra", unix)) as usize,
         ];
-        async fn serve(target: __rpc::Arc<__T>, call: __rpc::Call) -> __rpc::Answer {
+        ::blixard_rpc::__serve!(__T, __SERVICE);
+        async fn answer(
+            target: __rpc::Arc<__T>,
+            call: __rpc::Incoming,
+        ) -> __rpc::Outcome {
             let target = &*target;
             match call.index() {
                 0 => call.unary(|()| target.first()).await,

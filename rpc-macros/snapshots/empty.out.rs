@@ -24,11 +24,9 @@ const _: () = {
     }
     impl<__T: Empty> __rpc::Service<__T> for __Empty::EmptyService {
         const NAME: &'static str = "Empty";
-        fn descriptor() -> &'static __rpc::ServiceDescriptor {
-            &__SERVICE
-        }
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[];
-        async fn serve(_: __rpc::Arc<__T>, call: __rpc::Call) -> __rpc::Answer {
+        ::blixard_rpc::__serve!(__T, __SERVICE);
+        async fn answer(_: __rpc::Arc<__T>, call: __rpc::Incoming) -> __rpc::Outcome {
             match call.index() {
                 _ => call.unimplemented(),
             }

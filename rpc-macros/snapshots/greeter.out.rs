@@ -83,11 +83,12 @@ const _: () = {
     }
     impl<__T: Greeter> __rpc::Service<__T> for __Greeter::GreeterService {
         const NAME: &'static str = "demo.v1.Greeter";
-        fn descriptor() -> &'static __rpc::ServiceDescriptor {
-            &__SERVICE
-        }
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 1, 2, 4];
-        async fn serve(target: __rpc::Arc<__T>, mut call: __rpc::Call) -> __rpc::Answer {
+        ::blixard_rpc::__serve!(__T, __SERVICE);
+        async fn answer(
+            target: __rpc::Arc<__T>,
+            mut call: __rpc::Incoming,
+        ) -> __rpc::Outcome {
             let target = &*target;
             match call.index() {
                 0 => {

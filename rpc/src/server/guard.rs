@@ -9,6 +9,7 @@ use std::{
 
 use pin_project_lite::pin_project;
 
+use super::answered::Answered;
 use crate::{
     call::{Expiry, Response},
     method::MethodDescriptor,
@@ -47,10 +48,20 @@ pin_project! {
     }
 }
 
-impl<F: Future<Output = Result<Response>>> Future for Guarded<F> {
+impl<F: Future<Output = Result<Answered>>> Future for Guarded<F> {
     type Output = Result<Response>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.poll_answer(cx).map_ok(Response::from)
+    }
+}
+
+impl<F: Future<Output = Result<Answered>>> Guarded<F> {
+    #[inline]
+    pub(super) fn poll_answer(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Answered>> {
         match self.project() {
             Projected::Runs {
                 method,

@@ -1,5 +1,6 @@
 //! The server side above the transports: generated servers, the shapes of calls, and the [`Router`], which combines services.
 
+mod answered;
 mod guard;
 mod lookup;
 mod router;
@@ -8,9 +9,13 @@ mod shape;
 mod slot;
 mod start;
 
+#[doc(hidden)]
+pub use answered::Answered;
 #[cfg(feature = "grpc-connect")]
 pub(crate) use router::DryRun;
 pub use router::Router;
+#[doc(hidden)]
+pub use service::serve_by_answer;
 pub use service::{Server, Service};
 pub use shape::Call;
 pub(crate) use start::{HandlerFuture, Shortcuts, Shortened, Started, too_many_trailers};

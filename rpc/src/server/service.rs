@@ -2,8 +2,11 @@
 
 use std::{fmt, marker::PhantomData, pin::Pin, ptr, sync::Arc};
 
+use futures_util::TryFutureExt;
+
 use super::{
-    guard,
+    answered::Answered,
+    guard::{Guarded, guarded},
     lookup::{method_at, resolve, same_schema},
     shape::Call,
     slot::Slot,
@@ -32,6 +35,28 @@ pub trait Service<T>: Send + Sync + 'static {
     /// # Errors
     /// Returns the status of a call that failed.
     fn serve(target: Arc<T>, call: Call) -> impl Future<Output = Result<Response>> + Send;
+
+    /// Calls the method like [`serve`](Self::serve). Servers call only `answer`. Generated code implements `answer`, and its
+    /// `serve` calls [`serve_by_answer`].
+    #[doc(hidden)]
+    fn answer(
+        target: Arc<T>,
+        call: Call<Answered>,
+    ) -> impl Future<Output = Result<Answered>> + Send {
+        Self::serve(target, call.cast()).map_ok(Answered::Response)
+    }
+}
+
+/// Implements [`Service::serve`] for a service that implements [`Service::answer`].
+///
+/// # Errors
+/// Returns the status of a call that failed.
+#[doc(hidden)]
+pub fn serve_by_answer<S: Service<T>, T>(
+    target: Arc<T>,
+    call: Call,
+) -> impl Future<Output = Result<Response>> + Send {
+    S::answer(target, call.cast()).map_ok(Response::from)
 }
 
 /// Serves an implementation of the trait of service `S`. Generated names such as `GreeterServer<T>` are aliases of this type.
@@ -85,12 +110,15 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
     }
 
     #[inline]
-    fn run(&self, call: Result<Call>) -> impl Future<Output = Result<Response>> + use<S, T> {
-        guard::guarded(call.and_then(|call| {
+    fn run(
+        &self,
+        call: Result<Call<Answered>>,
+    ) -> Guarded<impl Future<Output = Result<Answered>> + use<S, T>> {
+        guarded(call.and_then(|call| {
             Ok((
                 call.method,
                 call.expiry()?,
-                S::serve(Arc::clone(&self.target), call),
+                S::answer(Arc::clone(&self.target), call),
             ))
         }))
     }

@@ -3,6 +3,7 @@
 //! response stream.
 
 use std::{
+    marker::PhantomData,
     mem,
     pin::Pin,
     task::{Context as TaskContext, Poll, ready},
@@ -11,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::guard::catch;
+use super::{answered::Answered, guard::catch};
 use crate::{
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
@@ -25,27 +26,28 @@ use crate::{
     wire::{limits::MAX_METADATA_BYTES, metadata_fits},
 };
 
-/// An incoming call to a method of the service.
+/// An incoming call to a method of the service. `A` is the type of its result; only generated code uses a type other than [`Response`].
 #[derive(Debug)]
-pub struct Call {
+pub struct Call<A = Response> {
     body: Body,
     codec: Codec,
     deadline: Option<Instant>,
     /// The origin of the deadline.
     side: Side,
     /// Values of middleware, which live as long as the call.
-    _extensions: Extensions,
+    extensions: Extensions,
     pub(super) method: &'static MethodDescriptor,
     context: HandlerContext,
     /// Share of the memory budget of all decoded messages. The call holds it for as long as the handler may use the request.
     unfolded: Unfolded,
+    result: PhantomData<fn() -> A>,
 }
 
 #[allow(
     clippy::manual_async_fn,
     reason = "an async fn stores its arguments twice, and they take up most of a call's memory"
 )]
-impl Call {
+impl<A: From<Answered> + 'static> Call<A> {
     #[inline]
     pub(super) fn new(
         mut request: Request,
@@ -58,9 +60,10 @@ impl Call {
             body: request.body,
             codec: request.codec,
             deadline: request.deadline,
-            _extensions: request.extensions,
+            extensions: request.extensions,
             method,
             unfolded: Unfolded::default(),
+            result: PhantomData,
         }
     }
 
@@ -77,9 +80,26 @@ impl Call {
             body: Body::one(mem::take(&mut exchange.message)),
             codec: exchange.codec,
             deadline: exchange.deadline,
-            _extensions: Extensions::new(),
+            extensions: Extensions::new(),
             method,
             unfolded: Unfolded::default(),
+            result: PhantomData,
+        }
+    }
+
+    /// Changes the type of the result.
+    #[inline]
+    pub(super) fn cast<B>(self) -> Call<B> {
+        Call {
+            body: self.body,
+            codec: self.codec,
+            deadline: self.deadline,
+            side: self.side,
+            extensions: self.extensions,
+            method: self.method,
+            context: self.context,
+            unfolded: self.unfolded,
+            result: PhantomData,
         }
     }
 
@@ -106,10 +126,7 @@ impl Call {
     ///
     /// # Errors
     /// Returns the error of the handler, or the reason why the request could not be read or the response could not be encoded.
-    pub fn unary<Q, R, E, F, Fut>(
-        mut self,
-        handler: F,
-    ) -> impl Future<Output = Result<Response>> + Send
+    pub fn unary<Q, R, E, F, Fut>(mut self, handler: F) -> impl Future<Output = Result<A>> + Send
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -136,7 +153,7 @@ impl Call {
     pub fn server_streaming<'f, Q, R, E, E2, F, Fut>(
         mut self,
         handler: F,
-    ) -> BoxFuture<'f, Result<Response>>
+    ) -> BoxFuture<'f, Result<A>>
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -160,7 +177,7 @@ impl Call {
     pub fn client_streaming<'f, Q, R, E, E3, F, Fut>(
         mut self,
         handler: F,
-    ) -> BoxFuture<'f, Result<Response>>
+    ) -> BoxFuture<'f, Result<A>>
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -183,7 +200,7 @@ impl Call {
     pub fn bidirectional<'f, Q, R, E, E2, E3, F, Fut>(
         mut self,
         handler: F,
-    ) -> BoxFuture<'f, Result<Response>>
+    ) -> BoxFuture<'f, Result<A>>
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -204,7 +221,7 @@ impl Call {
     ///
     /// # Errors
     /// Returns the reason why the request could not be read.
-    pub fn oneway<Q, F, Fut>(mut self, handler: F) -> impl Future<Output = Result<Response>> + Send
+    pub fn oneway<Q, F, Fut>(mut self, handler: F) -> impl Future<Output = Result<A>> + Send
     where
         Q: Send + 'static,
         F: FnOnce(Q) -> Fut + Send,
@@ -222,7 +239,7 @@ impl Call {
     ///
     /// # Errors
     /// Always returns `UNIMPLEMENTED`.
-    pub fn unimplemented(self) -> Result<Response> {
+    pub fn unimplemented(self) -> Result<A> {
         Err(super::lookup::no_such_method(
             self.method.service().name,
             self.method.name(),
@@ -269,7 +286,7 @@ impl Call {
     }
 
     #[inline(always)]
-    fn answer<R: Send + 'static, E: CallError>(&self, response: Result<R, E>) -> Result<Response> {
+    fn answer<R: Send + 'static, E: CallError>(&self, response: Result<R, E>) -> Result<A> {
         let encoded = response.map_err(Into::into).and_then(|response| {
             Coding::of_responses(self.method).encode_owned(
                 response,
@@ -284,7 +301,7 @@ impl Call {
         }
     }
 
-    fn answer_stream<R, E, E2>(mut self, responses: Result<Streaming<R, E2>, E>) -> Result<Response>
+    fn answer_stream<R, E, E2>(mut self, responses: Result<Streaming<R, E2>, E>) -> Result<A>
     where
         R: Send + 'static,
         E: CallError,
@@ -307,15 +324,17 @@ impl Call {
             trailers: Metadata::new(),
             _unfolded: mem::take(&mut self.unfolded),
         });
-        Ok(Response { metadata, body })
+        Ok(Answered::Response(Response { metadata, body }).into())
     }
 
     #[inline(always)]
-    fn finish(&self, message: Bytes) -> Result<Response> {
-        Ok(Response {
-            metadata: self.context.headers(self.method)?,
-            body: Body::one_with(message, self.context.trailers(self.method)?),
-        })
+    fn finish(&self, message: Bytes) -> Result<A> {
+        if self.context.0.is_none() {
+            return Ok(Answered::Message(message).into());
+        }
+        let metadata = self.context.headers(self.method)?;
+        let body = Body::one_with(message, self.context.trailers(self.method)?);
+        Ok(Answered::Response(Response { metadata, body }).into())
     }
 }
 

@@ -91,7 +91,14 @@ impl Shortcuts {
         let Some(method) = method.descriptor() else {
             return Shortened::No;
         };
-        let slot = &mut self.0[method.index % SHORTCUTS];
+        // The search begins at the method's index, where the first service of a connection finds its shortcuts.
+        let mut places = (method.index..).take(SHORTCUTS).map(|at| at % SHORTCUTS);
+        let fits = |at: &usize| {
+            self.0[*at]
+                .as_ref()
+                .is_none_or(|(it, _)| ptr::eq(*it, method))
+        };
+        let slot = &mut self.0[places.find(fits).unwrap_or(method.index % SHORTCUTS)];
         let kept = slot.take_if(|(last, _)| ptr::eq(*last, method));
         let Some(mut direct) = kept.map(|(_, it)| it).or_else(|| dispatch.direct(method)) else {
             return Shortened::No;
@@ -164,5 +171,138 @@ pub(crate) fn check_response(response: &Response) -> Result<()> {
     Ok(())
 }
 
-/// Number of shortcuts of a lane or a connection. Methods whose indexes differ by a multiple of it replace each other.
+/// Number of shortcuts of a lane or a connection. Further methods replace earlier ones.
 const SHORTCUTS: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::{
+        Channel, Code, Memory, Router,
+        call::Codec,
+        iroh_service,
+        method::ServiceDescriptor,
+        server::{Call, Server, Service},
+    };
+
+    #[iroh_service(package = "test.v1")]
+    trait First {
+        async fn double(&self, number: u32) -> Result<u32>;
+    }
+
+    #[iroh_service(package = "test.v1")]
+    trait Second {
+        async fn nothing(&self) -> Result<()>;
+    }
+
+    struct Handlers;
+
+    impl First for Handlers {
+        async fn double(&self, number: u32) -> Result<u32> {
+            tokio::task::yield_now().await;
+            number
+                .checked_mul(2)
+                .ok_or_else(|| Status::out_of_range("too large"))
+        }
+    }
+
+    impl Second for Handlers {
+        async fn nothing(&self) -> Result<()> {
+            Ok(())
+        }
+    }
+
+    /// A hand-written service, which counts the calls of a generated one.
+    struct Counting<S>(S);
+
+    static SERVED: AtomicUsize = AtomicUsize::new(0);
+
+    impl<S: Service<Handlers>> Service<Handlers> for Counting<S> {
+        const NAME: &'static str = S::NAME;
+
+        fn descriptor() -> &'static ServiceDescriptor {
+            S::descriptor()
+        }
+
+        async fn serve(target: Arc<Handlers>, call: Call) -> Result<Response> {
+            SERVED.fetch_add(1, Relaxed);
+            S::serve(target, call).await
+        }
+    }
+
+    #[iroh_service(package = "test.v1")]
+    trait Third {
+        async fn echo(&self, bytes: Bytes) -> Result<Bytes>;
+    }
+
+    /// A hand-written service that serves its calls itself.
+    struct ByHand;
+
+    impl Service<()> for ByHand {
+        const NAME: &'static str = "test.v1.Third";
+        const WITHOUT_CONTEXT: &'static [usize] = &[0];
+
+        fn descriptor() -> &'static ServiceDescriptor {
+            __Third::ThirdService::descriptor()
+        }
+
+        async fn serve(_: Arc<()>, call: Call) -> Result<Response> {
+            Ok(Response::new(Body::one(
+                vec![u8::try_from(call.index()).unwrap(); 3].into(),
+            )))
+        }
+    }
+
+    /// Counts the shortcuts that a router creates.
+    struct Created(Router, AtomicUsize);
+
+    impl Dispatch for Created {
+        async fn dispatch(&self, request: Request) -> Result<Response> {
+            self.0.dispatch(request).await
+        }
+
+        fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
+            self.1.fetch_add(1, Relaxed);
+            self.0.direct(method)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_hand_written_service_can_wrap_a_generated_one() {
+        let server = Server::<Counting<__First::FirstService>, _>::new(Handlers);
+        let client = FirstClient::new(Channel::new(Memory::new(server)));
+        assert_eq!(client.double(21).await.unwrap(), 42);
+        let status = client.double(u32::MAX).await.unwrap_err();
+        assert_eq!((status.code(), SERVED.load(Relaxed)), (Code::OutOfRange, 2));
+    }
+
+    #[test]
+    fn methods_with_the_same_index_keep_their_shortcuts() {
+        let router = Router::new().add(SecondServer::new(Handlers));
+        let router = Created(
+            router.add(Server::<ByHand, _>::new(())),
+            AtomicUsize::new(0),
+        );
+        let mut shortcuts = Shortcuts::default();
+        let calls = [
+            (__Second::SecondService::descriptor(), 0),
+            (__Third::ThirdService::descriptor(), 3),
+        ];
+        for (service, response_bytes) in calls.repeat(3) {
+            let mut exchange = Exchange {
+                codec: Codec::Protobuf,
+                message: Bytes::new(),
+                deadline: None,
+            };
+            let method = Method::Known(&service.methods[0]);
+            let shortened = shortcuts.start(&router, &method, &mut exchange);
+            assert!(matches!(shortened, Shortened::Answered));
+            assert_eq!(exchange.message.len(), response_bytes);
+        }
+        assert_eq!(router.1.load(Relaxed), 2);
+    }
+}

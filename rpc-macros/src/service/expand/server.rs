@@ -41,14 +41,12 @@ pub(super) fn server(service: &Service) -> TokenStream {
     quote! {
         impl<__T: #ident> __rpc::Service<__T> for #marker {
             const NAME: &'static str = #full_name;
-            fn descriptor() -> &'static __rpc::ServiceDescriptor {
-                &__SERVICE
-            }
             const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[#(#without_context),*];
-            async fn serve(
+            ::blixard_rpc::__serve!(__T, __SERVICE);
+            async fn answer(
                 #parameter: __rpc::Arc<__T>,
-                #mutable call: __rpc::Call,
-            ) -> __rpc::Answer {
+                #mutable call: __rpc::Incoming,
+            ) -> __rpc::Outcome {
                 #target
                 #body
             }
@@ -79,7 +77,7 @@ fn dispatch_in_parts(service: &Service, ident: &Ident) -> TokenStream {
         let ((mutable, body), end) = (dispatch(service, start..end), common::index(service, end));
         quote! {
             __index if __index < { #end } => {
-                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Answer {
+                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Incoming) -> __rpc::Outcome {
                     // `cfg` may remove all methods of a part.
                     let _ = target;
                     #body
