@@ -370,6 +370,17 @@ async fn a_call_ends_when_the_caller_loses_its_role() {
         calls.push(tokio::spawn(async move { client.wait("a".into()).await }));
         soon(node.uploads.acquire()).await.unwrap().forget();
     }
+    // A change that keeps the role ends no call, and the calls still notice the next change.
+    node.access
+        .replace(Peers::load(write(&node.folder, &node.peers)).unwrap());
+    for (_, channel) in node.channels("operator").await {
+        MineClient::new(channel)
+            .upload(Streaming::empty())
+            .await
+            .unwrap();
+        soon(node.uploads.acquire()).await.unwrap().forget();
+    }
+    assert!(!calls.iter().any(tokio::task::JoinHandle::is_finished));
     node.peers.retain(|name, _| !name.starts_with("viewer"));
     let peers = Peers::load(write(&node.folder, &node.peers)).unwrap();
     node.access.replace(peers);

@@ -1,21 +1,24 @@
 //! [`LogLimiter`]: limits the rate of a log message.
 
 use std::{
-    mem,
-    sync::{Mutex, PoisonError},
+    sync::{
+        OnceLock,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use tokio::time::Instant;
 
-/// Permits a log message at most once per [`INTERVAL`](Self::INTERVAL), and counts the messages that were suppressed.
+/// Permits a log message at most once per [`INTERVAL`](Self::INTERVAL), and counts the messages that were suppressed. It takes no lock,
+/// because all connections of a server share it.
 #[derive(Debug)]
-pub(crate) struct LogLimiter(Mutex<State>);
-
-#[derive(Debug)]
-struct State {
-    last: Option<Instant>,
-    suppressed: usize,
+pub(crate) struct LogLimiter {
+    /// Time of the first message.
+    origin: OnceLock<Instant>,
+    /// Earliest time of the next message, in microseconds since `origin`.
+    next: AtomicU64,
+    suppressed: AtomicUsize,
 }
 
 impl LogLimiter {
@@ -23,24 +26,23 @@ impl LogLimiter {
     pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
     pub(crate) const fn new() -> Self {
-        Self(Mutex::new(State {
-            last: None,
-            suppressed: 0,
-        }))
+        Self {
+            origin: OnceLock::new(),
+            next: AtomicU64::new(0),
+            suppressed: AtomicUsize::new(0),
+        }
     }
 
     /// Returns the number of messages that were suppressed since the last permitted one, or `None` if this message must be suppressed too.
     pub(crate) fn permit(&self) -> Option<usize> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if state
-            .last
-            .is_some_and(|last| last.elapsed() < Self::INTERVAL)
-        {
-            state.suppressed += 1;
-            return None;
+        let now = self.origin.get_or_init(Instant::now).elapsed();
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let if_due = |next| (micros(now) >= next).then(|| micros(now + Self::INTERVAL));
+        if self.next.fetch_update(Relaxed, Relaxed, if_due).is_ok() {
+            return Some(self.suppressed.swap(0, Relaxed));
         }
-        state.last = Some(Instant::now());
-        Some(mem::take(&mut state.suppressed))
+        self.suppressed.fetch_add(1, Relaxed);
+        None
     }
 }
 
@@ -58,5 +60,21 @@ mod tests {
         tokio::time::advance(LogLimiter::INTERVAL).await;
         assert_eq!(limiter.permit(), Some(5));
         assert_eq!(limiter.permit(), None);
+    }
+
+    #[test]
+    fn concurrent_messages_are_all_counted() {
+        let limiter = LogLimiter::new();
+        let count = || {
+            (0..10_000)
+                .filter_map(|_| limiter.permit())
+                .map(|left_out| 1 + left_out)
+                .sum::<usize>()
+        };
+        let logged = std::thread::scope(|scope| {
+            let other = scope.spawn(count);
+            count() + other.join().unwrap()
+        });
+        assert_eq!(logged + limiter.suppressed.into_inner(), 20_000);
     }
 }

@@ -10,15 +10,20 @@ use std::{
 };
 
 use blixard_rpc::{
-    Dispatch, Layer, Metadata, Peer, Result, Status,
+    Dispatch, Layer, Metadata, Peer, Result,
     call::{Batch, Body, BodyStream, Request, Response, Standing},
     codec::Codec,
     method::{MethodDescriptor, ServiceDescriptor},
 };
 use bytes::Bytes;
-use tokio::task::unconstrained;
 
-use super::{caller::Caller, peers::Peers, policy::Policy, redact::Redaction, rules::Rules};
+use super::{
+    caller::{Caller, Revocation},
+    peers::Peers,
+    policy::Policy,
+    redact::Redaction,
+    rules::Rules,
+};
 use crate::permit::Permit;
 
 /// Layer that checks each call against a [`Policy`] and the roles in [`Peers`], before the body of the call is read.
@@ -44,7 +49,7 @@ impl Access {
     /// are dropped. See [`Permit`] for work that continues after its call.
     pub fn replace(&self, peers: Peers) {
         self.0.peers.store(Arc::new(peers));
-        self.0.changes.send_replace(());
+        self.0.changes.notify();
     }
 
     /// Checks whether a peer has the role that the method at `path` requires. Use it for operations that are not
@@ -96,21 +101,20 @@ pub struct Guarded<D> {
 impl<D: Dispatch> Dispatch for Guarded<D> {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         let rules = &self.access.0;
-        let caller = Caller::new(rules, &request);
         // Subscribe before the check, so that no change of the peers is missed in between.
-        let changes = rules.changes.subscribe();
+        let mut revocation = Revocation::new(Caller::new(rules, &request));
+        let caller = &revocation.caller;
         caller.check()?;
         if let Some(roles) = rules.roles(&request.peer) {
             request.set_extension(roles);
         }
         let permitted = caller.clone();
         request.set_extension(Permit::new(move || permitted.check()));
-        let redaction = Redaction::of(&request, &caller);
-        let mut revoked: Revoked = Box::pin(unconstrained(caller.clone().revoked(changes)));
+        let redaction = Redaction::of(&request, caller);
         let mut call = pin!(self.inner.dispatch(request));
         // The permission is checked before every step of the handler. After `Access::replace` has returned, the handler
         // can therefore not begin a change that the caller may not make any more.
-        // Waiting for changes takes a lock. A handler that answers in its first step needs only this check.
+        // Waiting for changes needs an allocation. A handler that answers in its first step needs only this check.
         caller.check()?;
         let mut is_first = true;
         let mut response = poll_fn(|cx| {
@@ -118,7 +122,7 @@ impl<D: Dispatch> Dispatch for Guarded<D> {
             if is_first && let Poll::Ready(result) = call.as_mut().poll(cx) {
                 return Poll::Ready(result);
             }
-            match revoked.as_mut().poll(cx) {
+            match revocation.poll(cx) {
                 Poll::Ready(status) => Poll::Ready(Err(status)),
                 Poll::Pending if is_first => Poll::Pending,
                 Poll::Pending => call.as_mut().poll(cx),
@@ -132,7 +136,7 @@ impl<D: Dispatch> Dispatch for Guarded<D> {
         } else if response.body.is_stream() {
             response.body = Body::stream(Revocable {
                 body: response.body,
-                revoked,
+                revocation,
                 redaction,
             });
         }
@@ -148,12 +152,10 @@ impl<D: Dispatch> Dispatch for Guarded<D> {
     }
 }
 
-type Revoked = Pin<Box<dyn Future<Output = Status> + Send>>;
-
 /// Response stream that ends when its reader loses the permission for the call.
 struct Revocable {
     body: Body,
-    revoked: Revoked,
+    revocation: Revocation,
     redaction: Option<Redaction>,
 }
 
@@ -163,7 +165,7 @@ impl Revocable {
         cx: &mut Context<'_>,
         poll: impl FnOnce(&mut Body, &mut Context<'_>) -> Poll<Option<Result<T>>>,
     ) -> Poll<Option<Result<T>>> {
-        if let Poll::Ready(status) = self.revoked.as_mut().poll(cx) {
+        if let Poll::Ready(status) = self.revocation.poll(cx) {
             // Drop the body now, so that the handler stops even if this stream is dropped later.
             self.body = Body::empty();
             return Poll::Ready(Some(Err(status)));

@@ -1,14 +1,16 @@
 //! [`Caller`]: the caller of a method, whose roles can change while the call is handled.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
 use blixard_rpc::{
     Peer, Result, Status,
     call::{Method, Request},
 };
-use tokio::sync::watch;
 
-use super::{role::Role, rules::Rules};
+use super::{changes::Subscription, role::Role, rules::Rules};
 
 /// The caller of a method, and the rules that apply to it.
 #[derive(Clone)]
@@ -36,15 +38,24 @@ impl Caller {
     pub(super) fn is_operator(&self) -> bool {
         self.rules.covers(&self.peer, Role::Operator)
     }
+}
 
-    /// Waits until the caller loses the required role, and returns the status that ends the call.
-    pub(super) async fn revoked(self, mut changes: watch::Receiver<()>) -> Status {
-        loop {
-            // `self.rules` holds the sender, so the channel is never closed and `changed` cannot fail.
-            let _ = changes.changed().await;
-            if let Err(status) = self.check() {
-                return status;
-            }
-        }
+/// Ends a call when its caller loses the required role.
+pub(super) struct Revocation {
+    pub(super) caller: Caller,
+    changes: Subscription,
+}
+
+impl Revocation {
+    /// Observes the changes of the peers from now on.
+    pub(super) fn new(caller: Caller) -> Self {
+        let changes = caller.rules.changes.subscribe();
+        Self { caller, changes }
+    }
+
+    /// Returns the status that ends the call, once the caller has lost the role.
+    pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Status> {
+        ready!(self.caller.rules.changes.poll(&mut self.changes, cx));
+        self.caller.check().err().map_or(Poll::Pending, Poll::Ready)
     }
 }

@@ -31,6 +31,7 @@
 
 mod access;
 mod caller;
+mod changes;
 mod denials;
 mod error;
 mod fields;

@@ -1,18 +1,15 @@
 //! [`Rules`]: checks peers against the policy and their current roles.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
 use arc_swap::ArcSwap;
 use blixard_rpc::{
     Peer, Result, Status,
     call::{KeyId, Standing},
 };
-use tokio::sync::watch;
 
 use super::{
+    changes::Changes,
     denials::Denials,
     peers::{Peers, Roles},
     policy::{Needed, Policy},
@@ -24,23 +21,19 @@ pub(super) struct Rules {
     pub(super) policy: Policy,
     pub(super) peers: ArcSwap<Peers>,
     /// Notified after `peers` has changed.
-    pub(super) changes: watch::Sender<()>,
-    /// Dropping the last receiver takes a lock, so the receiver of a call must not be the last one.
-    _receiver: watch::Receiver<()>,
+    pub(super) changes: Changes,
     /// Limits of the log for unknown and for known peers, in this order. They are separate, so that a flood of calls
     /// from unknown peers cannot hide denied calls of known peers.
-    denials: [Mutex<Denials>; 2],
+    denials: [Denials; 2],
 }
 
 impl Rules {
     pub(super) fn new(peers: Peers, policy: Policy) -> Self {
-        let (changes, _receiver) = watch::channel(());
         Self {
             policy,
             peers: ArcSwap::from_pointee(peers),
-            changes,
-            _receiver,
-            denials: Default::default(),
+            changes: Changes::new(),
+            denials: [Instant::now(); 2].map(Denials::new),
         }
     }
 
@@ -96,11 +89,7 @@ impl Rules {
         needed: Role,
         known: Option<(String, String)>,
     ) -> Status {
-        let denials = &self.denials[usize::from(known.is_some())];
-        let line = denials
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .line(Instant::now());
+        let line = self.denials[usize::from(known.is_some())].line(Instant::now());
         // The file of peers contains keys. A peer with a certificate is displayed by the name in the certificate.
         let key = peer.certificate().and_then(|_| KeyId::of(peer).next());
         let key = key.map(|key| key.to_string());
@@ -130,7 +119,10 @@ fn unknown(peer: &Peer) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, Write};
+    use std::{
+        io::{self, Write},
+        sync::Mutex,
+    };
 
     use blixard_rpc::{Code, call::Certificate};
 
