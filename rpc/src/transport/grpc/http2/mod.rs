@@ -15,7 +15,7 @@ mod windows;
 pub(super) use self::{
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
-    pace::{CALLS_PER_WRITE, Pace},
+    pace::{CALLS_PER_WRITE, Pace, Periods},
     receive_buffer::{Metered, ReceiveBuffer},
     settings::{client_builder, server_builder},
     stream::{Pump, ReceivedBody, RecvBody},

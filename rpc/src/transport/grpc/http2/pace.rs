@@ -2,6 +2,10 @@
 
 use std::{
     mem,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -19,6 +23,9 @@ const PARTS: usize = 4;
 /// Number of calls after which the size of a write is chosen again.
 const PERIOD_CALLS: usize = 512;
 
+/// Number of calls of a period that must start beside another call before [`Pace::divides`] holds. An occasional heartbeat stays below it.
+const ACCOMPANIED_CALLS: usize = PERIOD_CALLS / 8;
+
 /// Longest period of a busy connection. With fewer than 10,000 calls per second, their time is spent in the network or in handlers.
 const BUSY_PERIOD: Duration = Duration::from_micros(100 * PERIOD_CALLS as u64);
 
@@ -32,11 +39,22 @@ const END_LOAD: f64 = 0.9;
 ///
 /// If all calls in flight share one write, client and server take turns, and each is idle half of the time. With smaller writes, the peer
 /// works on one part while this side creates the next. These writes cost more CPU time, so only a busy connection in a runtime with spare
-/// time uses them.
+/// time uses them, and the only busy connection of a server with several workers.
 #[derive(Debug)]
 pub(crate) struct Pace {
     calls_per_write: usize,
+    was_accompanied: bool,
     period: Period,
+    /// `None` on a client, and if the runtime has one worker.
+    server: Option<Periods>,
+}
+
+/// Counts the periods that the connections of a server have ended. Each connection has a clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Periods {
+    ended: Arc<AtomicUsize>,
+    /// Value of `ended` after the last period of this connection.
+    seen: usize,
 }
 
 #[derive(Debug)]
@@ -45,6 +63,8 @@ struct Period {
     /// Result of [`work_time`] at the beginning.
     worked: Duration,
     calls: usize,
+    /// Number of calls that started beside another call.
+    accompanied: usize,
     most_in_flight: usize,
 }
 
@@ -52,12 +72,28 @@ impl Pace {
     pub(crate) fn new() -> Self {
         Self {
             calls_per_write: CALLS_PER_WRITE,
+            was_accompanied: false,
             period: Period::new(Instant::now(), work_time()),
+            server: None,
+        }
+    }
+
+    /// Creates the pace of a connection of a server.
+    pub(crate) fn of_server(periods: &Periods) -> Self {
+        let has_workers = Handle::try_current().is_ok_and(|it| it.metrics().num_workers() > 1);
+        Self {
+            server: has_workers.then(|| periods.clone()),
+            ..Self::new()
         }
     }
 
     pub(crate) const fn calls_per_write(&self) -> usize {
         self.calls_per_write
+    }
+
+    /// Returns whether several calls are divided among small writes.
+    pub(crate) const fn divides(&self) -> bool {
+        self.was_accompanied && self.calls_per_write < CALLS_PER_WRITE
     }
 
     /// Counts `calls` that were started while the connection had `in_flight` calls.
@@ -66,6 +102,9 @@ impl Pace {
         // A burst does not wait for the end of the period.
         self.calls_per_write = self.calls_per_write.max(part_of(in_flight));
         self.period.calls += calls;
+        if in_flight > 1 {
+            self.period.accompanied += calls;
+        }
         self.period.most_in_flight = self.period.most_in_flight.max(in_flight);
         if self.period.calls >= PERIOD_CALLS {
             self.end_period(Instant::now(), work_time());
@@ -80,11 +119,21 @@ impl Pace {
             CALLS_PER_WRITE => BEGIN_LOAD,
             _ => END_LOAD,
         };
-        self.calls_per_write = if length <= BUSY_PERIOD && load < max_load {
+        let is_alone = self.server.as_mut().is_some_and(Periods::end_alone);
+        self.was_accompanied = ended.accompanied >= ACCOMPANIED_CALLS;
+        self.calls_per_write = if length <= BUSY_PERIOD && (is_alone || load < max_load) {
             part_of(ended.most_in_flight)
         } else {
             CALLS_PER_WRITE
         };
+    }
+}
+
+impl Periods {
+    /// Counts a period. Returns whether no other connection has ended a period since the last one of this connection.
+    fn end_alone(&mut self) -> bool {
+        let before = self.ended.fetch_add(1, Ordering::Relaxed);
+        mem::replace(&mut self.seen, before.wrapping_add(1)) == before
     }
 }
 
@@ -94,6 +143,7 @@ impl Period {
             begun,
             worked,
             calls: 0,
+            accompanied: 0,
             most_in_flight: 0,
         }
     }
@@ -175,6 +225,36 @@ mod tests {
         assert_eq!(sizes, [full, 2, 2, full, full]);
         // A coarse clock.
         assert_eq!(after(pace, 8, Duration::ZERO, 0.0), full);
+    }
+
+    #[test]
+    fn calls_count_as_divided_if_many_are_accompanied_and_the_writes_are_small() {
+        let pace = &mut Pace::new();
+        for (accompanied, length, load, divides) in [
+            (ACCOMPANIED_CALLS, SHORT, 0.5, true),
+            (ACCOMPANIED_CALLS - 1, SHORT, 0.5, false),
+            (ACCOMPANIED_CALLS, SHORT, 0.95, false),
+            (ACCOMPANIED_CALLS, 2 * BUSY_PERIOD, 0.5, false),
+        ] {
+            pace.count(accompanied, 2);
+            after(pace, 1, length, load);
+            assert_eq!(pace.divides(), divides, "{accompanied} {length:?} {load}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_only_busy_connection_of_a_server_ignores_the_load() {
+        let periods = Periods::default();
+        let mut paces = [(); 2].map(|()| Pace::of_server(&periods));
+        let sizes = [0, 0, 1, 0, 1, 1].map(|index| after(&mut paces[index], 8, SHORT, 1.0));
+        let full = CALLS_PER_WRITE;
+        assert_eq!(sizes, [2, 2, full, full, full, 2]);
+    }
+
+    #[tokio::test]
+    async fn a_server_with_one_worker_observes_the_load() {
+        let pace = &mut Pace::of_server(&Periods::default());
+        assert_eq!(after(pace, 8, SHORT, 1.0), CALLS_PER_WRITE);
     }
 
     #[tokio::test]

@@ -126,7 +126,7 @@ where
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
-    let mut pace = Pace::new();
+    let mut pace = Pace::of_server(&shared.periods);
     let mut shortcuts = Shortcuts::default();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
@@ -178,7 +178,11 @@ where
             accepted = accepted => match accepted {
                 Some(Ok(())) => {
                     // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
-                    wakes.pause();
+                    // Between small writes, the wake-ups are useful: tokio wakes another worker for them, and that worker polls the
+                    // sockets. No worker polls the sockets while one runs tasks and the others sleep.
+                    if !pace.divides() {
+                        wakes.pause();
+                    }
                     start_batch(&mut batch, &mut pace, &connection, &mut shutdown, &mut shortcuts);
                 }
                 Some(Err(error)) => {

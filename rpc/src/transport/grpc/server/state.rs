@@ -14,6 +14,7 @@ use crate::{
     transport::grpc::{
         admission::{ClientAccounts, Clients, FairSemaphore, PendingConnections},
         config::{GrpcConfig, MAX_UNKNOWN_CONNECTIONS},
+        http2::Periods,
     },
 };
 
@@ -44,6 +45,8 @@ pub(crate) struct ServerState {
     pub(crate) refused_calls: LogLimiter,
     /// Limits the log messages about unread responses.
     pub(crate) unread_responses: LogLimiter,
+    /// Tells a connection whether other connections are busy.
+    pub(crate) periods: Periods,
     drain: watch::Sender<Option<Instant>>,
     open: watch::Sender<usize>,
 }
@@ -75,6 +78,7 @@ impl ServerState {
             refused_connections: LogLimiter::new(),
             refused_calls: LogLimiter::new(),
             unread_responses: LogLimiter::new(),
+            periods: Periods::default(),
             drain: watch::Sender::new(None),
             open: watch::Sender::new(0),
         }
