@@ -136,18 +136,23 @@ const fn at_most(bound: f64) -> Bound {
 /// Returns the table of the targets for which this run contains results.
 pub(crate) fn table(report: &Report) -> String {
     let (works, mut out) = (report.works(), String::new());
-    let pairs = ["tonic-to-ours", "ours-to-tonic"]
-        .into_iter()
-        .flat_map(|stack| {
-            PAIRED.iter().map(move |work| {
-                let value = Value::Ratio(work, [stack, "tonic"], Figure::Rate);
-                (
-                    format!("{stack}, {work}, rate compared with tonic"),
-                    value,
-                    at_least(1.0),
-                )
-            })
-        });
+    let pairs = [
+        ("tonic-to-ours", "tonic"),
+        ("ours-to-tonic", "tonic"),
+        ("tonic-to-ours-tls", TONIC),
+        ("ours-to-tonic-tls", TONIC),
+    ]
+    .into_iter()
+    .flat_map(|(stack, stock)| {
+        PAIRED.iter().map(move |work| {
+            let value = Value::Ratio(work, [stack, stock], Figure::Rate);
+            (
+                format!("{stack}, {work}, rate compared with tonic"),
+                value,
+                at_least(1.0),
+            )
+        })
+    });
     let goals = GOALS
         .iter()
         .map(|it| (it.about.to_owned(), it.value, it.bound));

@@ -34,8 +34,11 @@ pub type Counter = fn(&mut dyn FnMut()) -> u64;
 
 /// Runs the program. With a counter, it counts allocations instead of measuring the time.
 pub fn main(counter: Option<Counter>) -> ExitCode {
-    // Without any subscriber, `tracing` offers each span of h2 to the crate `log`. Real programs have a subscriber.
-    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
+    // Without any subscriber, `tracing` offers each span of h2 to the crate `log`. Real programs have a subscriber with a maximum
+    // level. `NoSubscriber` has none, so each event and span would cost a function call.
+    let subscriber =
+        tracing_subscriber::fmt().with_max_level(tracing::level_filters::LevelFilter::OFF);
+    let _ = tracing::subscriber::set_global_default(subscriber.finish());
     match command::run(counter) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

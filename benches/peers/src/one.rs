@@ -12,8 +12,8 @@ use crate::{
     sample::{Sample, peak_bytes},
     stack::Stack,
     stacks::{
-        IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory, Pair, Tarpc, Tls,
-        Tonic,
+        IrohHeaders, IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory,
+        Pair, Tarpc, Tls, Tonic,
     },
     work::{self, Kind, Round, Work},
 };
@@ -61,6 +61,10 @@ pub(crate) const STACKS: &[Entry] = &[
         )
     },
     Entry {
+        only: &["unary-64", "unary-256"],
+        ..entry::<IrohHeaders>("iroh-headers", "the same with 24-byte headers")
+    },
+    Entry {
         streams: false,
         ..entry::<IrohTasks>("iroh-tasks", "raw iroh, coalesced, a task a call")
     },
@@ -91,6 +95,20 @@ pub(crate) const STACKS: &[Entry] = &[
         )
     },
     Entry {
+        only: PAIRED_WITH_TLS,
+        ..entry::<Pair<Tonic<true>, OursGrpc<true>>>(
+            "tonic-to-ours-tls",
+            "tonic's client, our server, TLS",
+        )
+    },
+    Entry {
+        only: PAIRED_WITH_TLS,
+        ..entry::<Pair<OursGrpc<true>, Tonic<true>>>(
+            "ours-to-tonic-tls",
+            "our client, tonic's server, TLS",
+        )
+    },
+    Entry {
         streams: false,
         ..entry::<Tarpc>("tarpc", "tarpc, plain TCP")
     },
@@ -109,10 +127,14 @@ pub(crate) const PAIRED: &[&str] = &[
     "download",
     "items",
     "collect",
+    "unary-4",
     "connections-1",
     "apart-1",
     "apart-4",
 ];
+
+/// The part of [`PAIRED`] that also runs with TLS.
+const PAIRED_WITH_TLS: &[&str] = &["unary-1", "unary-64", "upload", "download"];
 
 const fn separable<S: Stack>(name: &'static str, about: &'static str) -> Entry {
     Entry {

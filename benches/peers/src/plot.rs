@@ -66,7 +66,15 @@ const PANELS: [Panel; 6] = [
 ];
 
 /// Stacks that are intended for a single question, or that use no network.
-const LEFT_OUT: [&str; 4] = ["ours-iroh-100", "iroh-owned", "ours-memory", "irpc-tuned"];
+const LEFT_OUT: [&str; 7] = [
+    "ours-iroh-100",
+    "iroh-headers",
+    "tonic-to-ours-tls",
+    "ours-to-tonic-tls",
+    "iroh-owned",
+    "ours-memory",
+    "irpc-tuned",
+];
 
 /// Draws the panels with the results in the report.
 pub(crate) fn plot(report: &Report, file: &Path) -> Outcome<()> {

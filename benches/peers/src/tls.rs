@@ -1,6 +1,6 @@
 //! Certificate of a run, and its rustls configurations: TLS 1.3 with ring, as for all stacks.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore, ServerConfig,
@@ -21,12 +21,17 @@ pub(crate) struct Secrets {
 }
 
 impl Secrets {
-    pub(crate) fn new() -> Outcome<Self> {
+    /// Returns the secrets of this process. All stacks share them, so that a client can call the server of another stack.
+    pub(crate) fn shared() -> Outcome<&'static Self> {
+        static SHARED: OnceLock<Secrets> = OnceLock::new();
+        if let Some(secrets) = SHARED.get() {
+            return Ok(secrets);
+        }
         let signed = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
-        Ok(Self {
+        Ok(SHARED.get_or_init(|| Self {
             certificate: signed.cert.pem(),
             key: signed.signing_key.serialize_pem(),
-        })
+        }))
     }
 
     /// Returns the server and client configurations for raw TLS.

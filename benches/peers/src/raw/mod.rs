@@ -7,4 +7,4 @@ mod frame;
 pub(crate) mod iroh_lane;
 
 pub(crate) use callers::{Callers, RawClient};
-pub(crate) use frame::{Frames, Operation, answer};
+pub(crate) use frame::{Frames, HEADER_BYTES, Operation, answer};

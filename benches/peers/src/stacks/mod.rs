@@ -1,5 +1,6 @@
 //! RPC stacks, one file each. Each follows the documentation of its stack.
 
+mod iroh_headers;
 mod iroh_inline;
 mod iroh_streams;
 mod iroh_tasks;
@@ -14,6 +15,7 @@ mod tarpc;
 mod tls;
 mod tonic;
 
+pub(crate) use iroh_headers::IrohHeaders;
 pub(crate) use iroh_inline::IrohInline;
 pub(crate) use iroh_streams::IrohStreams;
 pub(crate) use iroh_tasks::IrohTasks;

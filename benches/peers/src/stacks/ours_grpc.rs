@@ -25,7 +25,7 @@ impl<const TLS: bool> Stack for OursGrpc<TLS> {
     async fn start(net: Net) -> Outcome<Self> {
         let (mut server, mut connector) = (GrpcServer::new(router()), GrpcConnector::new());
         if TLS {
-            let secrets = Secrets::new()?;
+            let secrets = Secrets::shared()?;
             let (certificate, key) = (secrets.certificate.as_bytes(), secrets.key.as_bytes());
             server = server.tls(ServerTls::new(certificate, key)?);
             connector = connector.tls(ClientTls::new(certificate)?.server_name(NAME)?);

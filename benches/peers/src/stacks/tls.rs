@@ -30,7 +30,7 @@ impl Stack for Tls {
     type Client = RawClient;
 
     async fn start(net: Net) -> Outcome<Self> {
-        let (server, config) = Secrets::new()?.configs()?;
+        let (server, config) = Secrets::shared()?.configs()?;
         let listener = TcpListener::bind(net.bind()).await?;
         let peer = net.seen(listener.local_addr()?);
         let acceptor = TlsAcceptor::from(server);

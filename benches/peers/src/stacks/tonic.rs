@@ -40,29 +40,36 @@ mod pb {
 
 pub(crate) struct Tonic<const TLS: bool>(Endpoint);
 
+impl<const TLS: bool> Tonic<TLS> {
+    fn to(address: &str) -> Outcome<Self> {
+        let endpoint: Endpoint = address.parse()?;
+        if !TLS {
+            return Ok(Self(endpoint));
+        }
+        let authority = Certificate::from_pem(&Secrets::shared()?.certificate);
+        let tls = ClientTlsConfig::new().ca_certificate(authority);
+        Ok(Self(endpoint.tls_config(tls.domain_name(NAME))?))
+    }
+}
+
 impl<const TLS: bool> Stack for Tonic<TLS> {
     type Client = TonicClient;
 
     async fn start(net: Net) -> Outcome<Self> {
-        let secrets = Secrets::new()?;
+        let secrets = Secrets::shared()?;
         let incoming = TcpIncoming::bind(net.bind())?.with_nodelay(Some(true));
         let peer = net.seen(incoming.local_addr()?);
         // The default of 200 is less than the number of calls in flight.
         let mut server = Server::builder().max_concurrent_streams(MAX_CALLS);
-        let mut endpoint = Endpoint::from_shared(format!("http://{peer}"))?;
         if TLS {
             let identity = Identity::from_pem(&secrets.certificate, &secrets.key);
             server = server.tls_config(ServerTlsConfig::new().identity(identity))?;
-            let authority = Certificate::from_pem(&secrets.certificate);
-            let tls = ClientTlsConfig::new()
-                .ca_certificate(authority)
-                .domain_name(NAME);
-            endpoint = Endpoint::from_shared(format!("https://{peer}"))?.tls_config(tls)?;
         }
         let service = BenchServer::new(Answers).max_decoding_message_size(MAX_BYTES);
         let server = server.add_service(service);
         tokio::spawn(server.serve_with_incoming(incoming));
-        Ok(Self(endpoint))
+        let scheme = if TLS { "https" } else { "http" };
+        Self::to(&format!("{scheme}://{peer}"))
     }
 
     fn address(&self) -> Outcome<String> {
@@ -70,7 +77,7 @@ impl<const TLS: bool> Stack for Tonic<TLS> {
     }
 
     fn redirect(&mut self, address: &str) -> Outcome<()> {
-        self.0 = address.parse()?;
+        *self = Self::to(address)?;
         Ok(())
     }
 

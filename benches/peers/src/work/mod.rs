@@ -91,6 +91,7 @@ impl Work {
 #[rustfmt::skip]
 pub(crate) const WORKS: &[Work] = &[
     echo("unary-1", "64-byte echo, 1 in flight", SMALL_BYTES, 1, 1),
+    echo("unary-4", "64-byte echo, 4 in flight", SMALL_BYTES, 1, 4),
     UNARY_64,
     echo("unary-256", "64-byte echo, 256 in flight", SMALL_BYTES, 1, 256),
     echo("unary-1024", "64-byte echo, 1024 in flight", SMALL_BYTES, 1, 1024),
