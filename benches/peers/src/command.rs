@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use crate::{
     Counter, Outcome,
     all::{self, Plan},
+    compare::{self, Candidate},
     growth, link,
     one::{Entry, STACKS, one},
     pipe, plot, relay,
@@ -20,6 +21,8 @@ peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
     of `STACK`. FILE (default: peers.json beside the program) is updated after each workload, and the picture is drawn beside it. A later
     run with the same --json replaces the results that it repeats, or adds its rounds with --more. --quick only checks that
     everything runs: its figures mean nothing
+peers compare WORK [PROGRAM:]STACK.. [--rounds N] [--workers N]
+    compares stacks with the first one in turns of 80 ms, which is more exact than `all`. PROGRAM is the path of another build of peers
 peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
 peers growth
@@ -48,6 +51,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             .ok_or(USAGE)?(),
         // Internal command, which `relay` runs.
         "pipe" => pipe::run(&args.collect::<Vec<_>>()),
+        "compare" => comparison(args),
         "growth" => growth::run(),
         "relay" => relay::run(&plan(args)?),
         "table" => {
@@ -80,6 +84,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             let stack = find(STACKS, stack, |it: &Entry| it.name)?;
             let work = find(WORKS, args.next().ok_or(USAGE)?, |it: &Work| it.name)?;
             let (mut time, mut workers, mut carried) = (TIME, WORKERS, false);
+            let mut in_turns = false;
             let all: Vec<&str> = args.collect();
             let mut args = all.iter().copied();
             while let Some(arg) = args.next() {
@@ -87,8 +92,12 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
                     "--time" => time = milliseconds(args.next())?,
                     "--workers" => workers = number(arg, args.next())?,
                     link::CARRIED => carried = true,
+                    compare::IN_TURNS => in_turns = true,
                     unknown => return Err(format!("unknown argument {unknown}\n{USAGE}").into()),
                 }
+            }
+            if in_turns {
+                return compare::take_turns(stack, work, workers);
             }
             if work.link && !carried {
                 return link::run(&[&[stack.name, work.name], &all[..]].concat());
@@ -98,6 +107,33 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             Ok(())
         }
     }
+}
+
+fn comparison<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<()> {
+    const EXPECTED: &str = "expected `peers compare WORK STACK STACK..`; see `peers list`";
+    let work = find(WORKS, args.next().ok_or(EXPECTED)?, |it| it.name)?;
+    let (mut candidates, mut rounds, mut workers) = (Vec::new(), 9, WORKERS);
+    while let Some(arg) = args.next() {
+        match arg {
+            "--rounds" => rounds = number(arg, args.next())?,
+            "--workers" => workers = number(arg, args.next())?,
+            _ if arg.starts_with('-') => {
+                return Err(format!("unknown argument {arg}\n{USAGE}").into());
+            }
+            label => {
+                let (program, stack) = label.rsplit_once(':').unzip();
+                candidates.push(Candidate {
+                    label,
+                    program: program.map(PathBuf::from),
+                    stack: find(STACKS, stack.unwrap_or(label), |it| it.name)?,
+                });
+            }
+        }
+    }
+    if candidates.len() < 2 {
+        return Err(EXPECTED.into());
+    }
+    compare::run(work, &candidates, rounds, workers)
 }
 
 fn plan<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<Plan> {

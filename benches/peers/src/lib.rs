@@ -6,6 +6,7 @@
 mod all;
 mod apart;
 mod command;
+mod compare;
 mod data;
 mod goals;
 mod growth;

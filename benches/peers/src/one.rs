@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::{runtime::Builder, time::timeout};
+use tokio::{
+    runtime::{Builder, Runtime},
+    time::timeout,
+};
 
 use crate::{
     Counter, Outcome, apart, link,
@@ -195,28 +198,8 @@ pub(crate) fn one(
     workers: usize,
     counter: Option<Counter>,
 ) -> Outcome<Sample> {
-    allow_many_sockets()?;
-    let workers = work.workers_apart.unwrap_or(workers);
-    let runtime = match counter {
-        Some(_) => Builder::new_current_thread().enable_all().build()?,
-        None => Builder::new_multi_thread()
-            .worker_threads(workers)
-            .enable_all()
-            .build()?,
-    };
-    let net = if work.link { Net::LINK } else { Net::LOOPBACK };
-    let server = work
-        .is_apart()
-        .then(|| apart::start(stack.name, workers))
-        .transpose()?;
-    let round = runtime.block_on((stack.prepare)(net, work.kind, server))?;
-    let run = |time: Duration| {
-        runtime.block_on(async {
-            // A stack that hangs is reported as a failed sample.
-            let round = timeout(time * 10 + PATIENCE, round(time));
-            tokio::spawn(round).await?.map_err(|_| "it hangs")?
-        })
-    };
+    let prepared = Prepared::new(stack, work, counter.is_none().then_some(workers))?;
+    let run = |time| prepared.run(time);
     let time = time * work.times;
     if work.kind != Kind::Idle {
         run(time / 4)?;
@@ -244,10 +227,47 @@ pub(crate) fn one(
             }
         }
     };
-    // Open connections are dropped without waiting for their end.
-    drop(round);
-    runtime.shutdown_background();
+    prepared.end();
     Ok(sample)
+}
+
+/// A workload whose server runs and whose clients are connected.
+pub(crate) struct Prepared {
+    round: Round,
+    runtime: Runtime,
+}
+
+impl Prepared {
+    /// Starts the stack. Without `workers`, it runs on the current thread.
+    pub(crate) fn new(stack: &Entry, work: &Work, workers: Option<usize>) -> Outcome<Self> {
+        allow_many_sockets()?;
+        let runtime = match workers {
+            None => Builder::new_current_thread().enable_all().build()?,
+            Some(workers) => Builder::new_multi_thread()
+                .worker_threads(work.workers_apart.unwrap_or(workers))
+                .enable_all()
+                .build()?,
+        };
+        let net = if work.link { Net::LINK } else { Net::LOOPBACK };
+        let server = work.workers_apart.map(|it| apart::start(stack.name, it));
+        let round = runtime.block_on((stack.prepare)(net, work.kind, server.transpose()?))?;
+        Ok(Self { round, runtime })
+    }
+
+    /// Runs the workload for about `time`.
+    pub(crate) fn run(&self, time: Duration) -> Outcome<Sample> {
+        self.runtime.block_on(async {
+            // A stack that hangs is reported as a failed sample.
+            let round = timeout(time * 10 + PATIENCE, (self.round)(time));
+            tokio::spawn(round).await?.map_err(|_| "it hangs")?
+        })
+    }
+
+    /// Drops the open connections without waiting for their end.
+    pub(crate) fn end(self) {
+        drop(self.round);
+        self.runtime.shutdown_background();
+    }
 }
 
 /// Raises the limit for open files: one thousand connections need two thousand sockets.
