@@ -91,11 +91,8 @@ impl<C: Connect> Entry<C> {
     /// Returns a lease of the connection, if the connection is open.
     pub(super) fn try_acquire(self: &Arc<Self>) -> Option<Lease<C>> {
         let mut state = self.lock();
-        state.slot.connection()?;
-        match state.slot.acquire(Instant::now(), false) {
-            Next::Call(connection) => Some(self.lease(state.slot.attempt(), connection)),
-            _ => None,
-        }
+        let connection = state.slot.try_acquire()?;
+        Some(self.lease(state.slot.attempt(), connection))
     }
 
     pub(super) fn acquire(self: &Arc<Self>, has_waited: bool) -> Answer<C> {
@@ -352,6 +349,6 @@ impl<C: Connect> Drop for Lease<C> {
         self.entry
             .lock()
             .slot
-            .release(attempt, answered, Instant::now());
+            .release(attempt, answered, Instant::now);
     }
 }

@@ -30,6 +30,7 @@ pub(super) struct Slot<K> {
     /// server that shuts down resets the connections that it has not accepted yet, while another server may already have taken over its
     /// port.
     retries_refusal: bool,
+    /// Time at which the connection became idle. It has no meaning while calls are in flight.
     last_used: Instant,
     /// The connection that was discarded last. The caller must drop it without holding a lock.
     discarded: Option<K>,
@@ -96,13 +97,9 @@ impl<K: Clone> Slot<K> {
     /// attempt into [`Next::Refuse`].
     pub(super) fn acquire(&mut self, now: Instant, has_waited: bool) -> Next<K> {
         match &self.state {
-            State::Open { connection, .. } => {
-                let connection = connection.clone();
-                self.calls += 1;
-                self.last_used = now;
-                Next::Call(connection)
+            State::Open { .. } | State::Dialling { .. } => {
+                self.try_acquire().map_or(Next::Wait, Next::Call)
             }
-            State::Dialling { .. } => Next::Wait,
             State::BackingOff { until, reason } if has_waited || now < *until => Next::Refuse {
                 reason: reason.clone(),
             },
@@ -114,10 +111,19 @@ impl<K: Clone> Slot<K> {
         }
     }
 
-    /// Records the end of a call on the connection of this attempt.
-    pub(super) const fn release(&mut self, attempt: u64, answered: bool, now: Instant) {
+    /// Returns the connection for a call, if it is open. The caller must call [`release`](Self::release) afterwards.
+    pub(super) fn try_acquire(&mut self) -> Option<K> {
+        let connection = self.connection()?.clone();
+        self.calls += 1;
+        Some(connection)
+    }
+
+    /// Records the end of a call on the connection of this attempt. Only the last call in flight reads the clock.
+    pub(super) fn release(&mut self, attempt: u64, answered: bool, now: impl FnOnce() -> Instant) {
         self.calls -= 1;
-        self.last_used = now;
+        if self.calls == 0 {
+            self.last_used = now();
+        }
         if answered {
             // Calls are also answered on connections that accept no new calls.
             self.early_closes = 0;
@@ -337,7 +343,7 @@ mod tests {
                     None => format!("live {}", slot.is_live()),
                 },
                 "release" | "answer" => {
-                    slot.release(slot.attempt(), event == "answer", now);
+                    slot.release(slot.attempt(), event == "answer", || now);
                     format!("idle {}", slot.idle_since().is_some())
                 }
                 "reset" => {
