@@ -24,6 +24,8 @@ pub(super) struct CertificateFiles {
     side: Side,
     /// Paths of the certificates and the key.
     paths: [PathBuf; 2],
+    /// Whether both paths name regular files. A pipe can be read only once.
+    are_regular: bool,
     current: Mutex<Current>,
 }
 
@@ -46,11 +48,12 @@ impl CertificateFiles {
     /// Returns `INVALID_ARGUMENT` if a file cannot be used.
     pub(super) fn open(side: Side, certificates: PathBuf, key: PathBuf) -> Result<Self> {
         let paths = [certificates, key];
-        // Determined before the files are read. A change in between is then noticed by the next handshake.
-        let versions = paths.each_ref().map(|path| version(path));
-        let certified = read(side, &paths)?;
+        let contents = paths.each_ref().map(|path| read(path));
+        let versions = contents.each_ref().map(version);
+        let certified = parse(side, &paths, contents)?;
         Ok(Self {
             side,
+            are_regular: paths.iter().all(|path| path.is_file()),
             paths,
             current: Mutex::new(Current {
                 certified,
@@ -60,13 +63,18 @@ impl CertificateFiles {
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
-        let versions = self.paths.each_ref().map(|path| version(path));
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.are_regular {
+            return Arc::clone(&lock().certified);
+        }
+        let contents = self.paths.each_ref().map(|path| read(path));
+        let versions = contents.each_ref().map(version);
+        let mut current = lock();
         if current.versions != versions {
             // Stored even if the files are invalid, so that each change is reported once.
             current.versions = versions;
             let path = self.paths[0].display();
-            match read(self.side, &self.paths) {
+            match parse(self.side, &self.paths, contents) {
                 Ok(certified) => {
                     current.certified = certified;
                     tracing::info!(path = %OneLine(&path), "new connections use a new TLS certificate");
@@ -97,24 +105,27 @@ impl ResolvesClientCert for CertificateFiles {
     }
 }
 
-fn read(side: Side, [certificates, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey>> {
-    let file = |path: &Path| {
-        fs::read(path).map_err(|error: io::Error| {
-            let path = path.display();
-            Status::invalid_argument(format!("{path} cannot be read: {error}")).with_source(error)
-        })
-    };
-    certified(side, &file(certificates)?, &file(key)?).map_err(|status| {
-        let (certificates, key) = (certificates.display(), key.display());
+fn read(path: &Path) -> Result<Vec<u8>> {
+    fs::read(path).map_err(|error: io::Error| {
+        let path = path.display();
+        Status::invalid_argument(format!("{path} cannot be read: {error}")).with_source(error)
+    })
+}
+
+fn parse(
+    side: Side,
+    paths: &[PathBuf; 2],
+    [certificates, key]: [Result<Vec<u8>>; 2],
+) -> Result<Arc<CertifiedKey>> {
+    certified(side, &certificates?, &key?).map_err(|status| {
+        let [certificates, key] = paths.each_ref().map(|path| path.display());
         Status::invalid_argument(format!("{certificates}, {key}: {}", status.message()))
             .with_source(status)
     })
 }
 
-fn version(path: &Path) -> Version {
-    // A pipe can be read only once, at the start.
-    let content = path.is_file().then(|| fs::read(path))?.ok()?;
-    Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(content))
+fn version(content: &Result<Vec<u8>>) -> Version {
+    Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(content.as_ref().ok()?))
 }
 
 #[cfg(test)]
