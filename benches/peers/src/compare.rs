@@ -145,7 +145,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Waiting closes the input, which ends the process.
+        let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }

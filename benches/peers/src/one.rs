@@ -50,6 +50,10 @@ pub(crate) const STACKS: &[Entry] = &[
             "blixard-rpc over iroh, 100 services in the router",
         )
     },
+    Entry {
+        only: &["unary-1", "unary-64", "unary-256"],
+        ..entry::<OursIroh<0, true>>("ours-iroh-pool", "blixard-rpc over iroh, through a pool")
+    },
     separable::<OursGrpc<false>>("ours-grpc", "blixard-rpc over gRPC, plain TCP"),
     entry::<OursGrpc<true>>("ours-grpc-tls", "blixard-rpc over gRPC, TLS"),
     Entry {
@@ -137,7 +141,9 @@ pub(crate) const PAIRED: &[&str] = &[
 ];
 
 /// The part of [`PAIRED`] that also runs with TLS.
-const PAIRED_WITH_TLS: &[&str] = &["unary-1", "unary-64", "upload", "download"];
+const PAIRED_WITH_TLS: &[&str] = &[
+    "unary-1", "unary-4", "unary-64", "upload", "download", "items", "collect",
+];
 
 const fn separable<S: Stack>(name: &'static str, about: &'static str) -> Entry {
     Entry {

@@ -66,7 +66,8 @@ const PANELS: [Panel; 6] = [
 ];
 
 /// Stacks that are intended for a single question, or that use no network.
-const LEFT_OUT: [&str; 7] = [
+const LEFT_OUT: [&str; 8] = [
+    "ours-iroh-pool",
     "ours-iroh-100",
     "iroh-headers",
     "tonic-to-ours-tls",

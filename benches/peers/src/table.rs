@@ -34,7 +34,7 @@ fn table(did: &Did<'_>, out: &mut String) {
     let tcp = tcp.map_or_else(String::new, |it| format!(" (TCP has {it})"));
     let _ = writeln!(
         out,
-        "\n{}: {}{tcp}\n  {:<14}{:>12}{:>8}{:>9}{:>10}{:>10}{:>8}{:>10}  {} beside it: rate, CPU",
+        "\n{}: {}{tcp}\n  {:<18}{:>12}{:>8}{:>9}{:>10}{:>10}{:>8}{:>10}  {} beside it: rate, CPU",
         did.work,
         did.about,
         "",
@@ -48,7 +48,7 @@ fn table(did: &Did<'_>, out: &mut String) {
         OURS,
     );
     for figures in &did.stacks {
-        let _ = write!(out, "  {:<14}", figures.stack);
+        let _ = write!(out, "  {:<18}", figures.stack);
         if let Some(why) = figures.failed {
             let _ = writeln!(out, "  failed: {why}");
             continue;
