@@ -73,7 +73,7 @@ pub(crate) enum Started {
     Waits(HandlerFuture),
 }
 
-/// Shortcuts to the handlers of the methods that a lane or a gRPC connection has called last.
+/// Shortcuts to the handlers of up to [`SHORTCUTS`] methods that a lane or a gRPC connection has called.
 #[derive(Default)]
 pub(crate) struct Shortcuts([Option<Shortcut>; SHORTCUTS]);
 

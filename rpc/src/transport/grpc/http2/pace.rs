@@ -24,7 +24,7 @@ const PARTS: usize = 4;
 const PERIOD_CALLS: usize = 512;
 
 /// Number of calls of a period that must start beside another call before [`Pace::divides`] holds. An occasional heartbeat stays below it.
-const ACCOMPANIED_CALLS: usize = PERIOD_CALLS / 8;
+const CONCURRENT_CALLS: usize = PERIOD_CALLS / 8;
 
 /// Longest period of a busy connection. With fewer than 10,000 calls per second, their time is spent in the network or in handlers.
 const BUSY_PERIOD: Duration = Duration::from_micros(100 * PERIOD_CALLS as u64);
@@ -39,11 +39,11 @@ const END_LOAD: f64 = 0.9;
 ///
 /// If all calls in flight share one write, client and server take turns, and each is idle half of the time. With smaller writes, the peer
 /// works on one part while this side creates the next. These writes cost more CPU time, so only a busy connection in a runtime with spare
-/// time uses them, and the only busy connection of a server with several workers.
+/// time uses them. The only busy connection of a server with several workers ignores the load, which a client in the same runtime may cause.
 #[derive(Debug)]
 pub(crate) struct Pace {
     calls_per_write: usize,
-    was_accompanied: bool,
+    was_concurrent: bool,
     period: Period,
     /// `None` on a client, and if the runtime has one worker.
     server: Option<Periods>,
@@ -64,7 +64,7 @@ struct Period {
     worked: Duration,
     calls: usize,
     /// Number of calls that started beside another call.
-    accompanied: usize,
+    concurrent: usize,
     most_in_flight: usize,
 }
 
@@ -72,7 +72,7 @@ impl Pace {
     pub(crate) fn new() -> Self {
         Self {
             calls_per_write: CALLS_PER_WRITE,
-            was_accompanied: false,
+            was_concurrent: false,
             period: Period::new(Instant::now(), work_time()),
             server: None,
         }
@@ -93,7 +93,7 @@ impl Pace {
 
     /// Returns whether several calls are divided among small writes.
     pub(crate) const fn divides(&self) -> bool {
-        self.was_accompanied && self.calls_per_write < CALLS_PER_WRITE
+        self.was_concurrent && self.calls_per_write < CALLS_PER_WRITE
     }
 
     /// Counts `calls` that were started while the connection had `in_flight` calls.
@@ -103,7 +103,7 @@ impl Pace {
         self.calls_per_write = self.calls_per_write.max(part_of(in_flight));
         self.period.calls += calls;
         if in_flight > 1 {
-            self.period.accompanied += calls;
+            self.period.concurrent += calls;
         }
         self.period.most_in_flight = self.period.most_in_flight.max(in_flight);
         if self.period.calls >= PERIOD_CALLS {
@@ -120,7 +120,7 @@ impl Pace {
             _ => END_LOAD,
         };
         let is_alone = self.server.as_mut().is_some_and(Periods::end_alone);
-        self.was_accompanied = ended.accompanied >= ACCOMPANIED_CALLS;
+        self.was_concurrent = ended.concurrent >= CONCURRENT_CALLS;
         self.calls_per_write = if length <= BUSY_PERIOD && (is_alone || load < max_load) {
             part_of(ended.most_in_flight)
         } else {
@@ -130,7 +130,7 @@ impl Pace {
 }
 
 impl Periods {
-    /// Counts a period. Returns whether no other connection has ended a period since the last one of this connection.
+    /// Counts a period. Returns whether no other connection has ended a period since the previous period of this connection.
     fn end_alone(&mut self) -> bool {
         let before = self.ended.fetch_add(1, Ordering::Relaxed);
         mem::replace(&mut self.seen, before.wrapping_add(1)) == before
@@ -143,7 +143,7 @@ impl Period {
             begun,
             worked,
             calls: 0,
-            accompanied: 0,
+            concurrent: 0,
             most_in_flight: 0,
         }
     }
@@ -228,17 +228,17 @@ mod tests {
     }
 
     #[test]
-    fn calls_count_as_divided_if_many_are_accompanied_and_the_writes_are_small() {
+    fn calls_count_as_divided_if_many_are_concurrent_and_the_writes_are_small() {
         let pace = &mut Pace::new();
-        for (accompanied, length, load, divides) in [
-            (ACCOMPANIED_CALLS, SHORT, 0.5, true),
-            (ACCOMPANIED_CALLS - 1, SHORT, 0.5, false),
-            (ACCOMPANIED_CALLS, SHORT, 0.95, false),
-            (ACCOMPANIED_CALLS, 2 * BUSY_PERIOD, 0.5, false),
+        for (concurrent, length, load, divides) in [
+            (CONCURRENT_CALLS, SHORT, 0.5, true),
+            (CONCURRENT_CALLS - 1, SHORT, 0.5, false),
+            (CONCURRENT_CALLS, SHORT, 0.95, false),
+            (CONCURRENT_CALLS, 2 * BUSY_PERIOD, 0.5, false),
         ] {
-            pace.count(accompanied, 2);
+            pace.count(concurrent, 2);
             after(pace, 1, length, load);
-            assert_eq!(pace.divides(), divides, "{accompanied} {length:?} {load}");
+            assert_eq!(pace.divides(), divides, "{concurrent} {length:?} {load}");
         }
     }
 

@@ -45,7 +45,7 @@ pub(crate) struct ServerState {
     pub(crate) refused_calls: LogLimiter,
     /// Limits the log messages about unread responses.
     pub(crate) unread_responses: LogLimiter,
-    /// Tells a connection whether other connections are busy.
+    /// Tells a connection whether other connections of this server make many calls.
     pub(crate) periods: Periods,
     drain: watch::Sender<Option<Instant>>,
     open: watch::Sender<usize>,
