@@ -205,10 +205,9 @@ impl<'a, L: Link> Call<'a, L> {
             if state.close_status().is_some() || lane.outbox.is_retired() {
                 return Err(NotQueued::Closed);
             }
-            let is_alone = calls.len() == 0;
-            let (id, wake_alone) = match caller {
-                Some(caller) => (calls.begin(caller), Wake::Never),
-                None => (calls.oneway_id(), Wake::Now),
+            let (is_alone, id, wake_alone) = match caller {
+                Some(caller) => (calls.expects_single(), calls.begin(caller), Wake::Never),
+                None => (calls.len() == 0, calls.oneway_id(), Wake::Now),
             };
             put_request(state, request, id, is_oneway, out);
             let wake = if is_alone { wake_alone } else { Wake::Last };

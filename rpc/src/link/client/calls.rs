@@ -47,6 +47,8 @@ pub(crate) struct Calls<R> {
     used: u32,
     /// Number of callers that an answer has woken and that have not run since. An estimate, which only decides when a lane writes.
     woken: u32,
+    /// Whether the latest call began while another call was in flight.
+    was_concurrent: bool,
     slots: Vec<Slot<R>>,
     ids: Ids,
     /// Number of one-way calls so far.
@@ -76,6 +78,7 @@ impl<R> Calls<R> {
             free: NO_SLOT,
             used: 0,
             woken: 0,
+            was_concurrent: false,
             slots: Vec::new(),
             ids,
             oneway: 0,
@@ -85,6 +88,12 @@ impl<R> Calls<R> {
     /// Returns the number of calls in the table, with or without an answer.
     pub(super) const fn len(&self) -> u32 {
         self.used
+    }
+
+    /// Returns whether a call that begins now will probably stay alone. After concurrent calls, it is more likely the first of a burst,
+    /// whose calls should share a packet.
+    pub(super) const fn expects_single(&self) -> bool {
+        self.used == 0 && !self.was_concurrent
     }
 
     /// Returns a request id for a call that expects no answer. Such a call needs no slot.
@@ -101,6 +110,7 @@ impl<R> Calls<R> {
         if self.free == NO_SLOT {
             self.grow();
         }
+        self.was_concurrent = self.used > 0;
         self.used += 1;
         let (index, slot) = (self.free, &mut self.slots[self.free as usize]);
         if let State::Free(next) = mem::replace(&mut slot.state, State::Waiting(waker)) {
@@ -250,6 +260,22 @@ mod tests {
             let mut changed = id;
             changed.0[byte] ^= 1;
             assert!(!calls.is_waiting(changed), "byte {byte}");
+        }
+    }
+
+    #[test]
+    fn only_the_first_call_after_a_burst_expects_further_calls() {
+        let mut calls = Calls::<()>::new(IdSource::new().for_lane());
+        assert!(calls.expects_single());
+        for (burst, expected) in [(1, true), (3, false), (2, false), (1, true)] {
+            let ids: Vec<_> = (0..burst)
+                .map(|_| calls.begin(Waker::noop().clone()))
+                .collect();
+            for id in ids {
+                assert!(!calls.expects_single());
+                calls.abandon(Ids::slot(id));
+            }
+            assert_eq!(calls.expects_single(), expected, "after {burst} calls");
         }
     }
 }
