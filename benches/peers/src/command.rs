@@ -18,11 +18,11 @@ const USAGE: &str = "\
 peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
           [--json FILE] [--more]
     runs all stacks, which take turns in each round, for at most 20 minutes unless --rounds is given. PART is a prefix of `WORK STACK` or
-    of `STACK`. FILE (default: peers.json beside the program) is updated after each workload, and the picture is drawn beside it. A later
-    run with the same --json replaces the results that it repeats, or adds its rounds with --more. --quick only checks that
-    everything runs: its figures mean nothing
+    of `STACK`. FILE (default: peers.json beside the program) is updated after each workload, and without --only the picture is drawn
+    beside it. A later run with the same --json replaces the results that it repeats, or adds its rounds with --more. A run with neither
+    option overwrites the default file. --quick only checks that everything runs: its figures mean nothing
 peers compare WORK [PROGRAM:]STACK.. [--rounds N] [--workers N]
-    compares stacks with the first one in turns of 80 ms, which is more exact than `all`. PROGRAM is the path of another build of peers
+    compares two or more stacks in turns of 80 ms, which is more exact than `all`. PROGRAM is the path of another build of peers
 peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
 peers growth
@@ -111,7 +111,8 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
 
 fn comparison<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<()> {
     const EXPECTED: &str = "expected `peers compare WORK STACK STACK..`; see `peers list`";
-    let work = find(WORKS, args.next().ok_or(EXPECTED)?, |it| it.name)?;
+    let work = args.next().filter(|it| !it.starts_with('-'));
+    let work = find(WORKS, work.ok_or(USAGE)?, |it| it.name)?;
     let (mut candidates, mut rounds, mut workers) = (Vec::new(), 9, WORKERS);
     while let Some(arg) = args.next() {
         match arg {

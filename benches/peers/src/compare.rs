@@ -5,7 +5,7 @@
 
 use std::{
     env,
-    io::{BufRead as _, BufReader, Lines, Write as _, stdin},
+    io::{BufRead as _, BufReader, Lines, Write as _, stdin, stdout},
     path::PathBuf,
     process::{Child, ChildStdout, Command, Stdio},
     time::Duration,
@@ -85,7 +85,7 @@ pub(crate) fn take_turns(stack: &Entry, work: &Work, workers: usize) -> Outcome<
     let prepared = Prepared::new(stack, work, Some(workers))?;
     for line in stdin().lines() {
         line?;
-        println!("{}", serde_json::to_string(&prepared.run(TURN)?)?);
+        writeln!(stdout(), "{}", serde_json::to_string(&prepared.run(TURN)?)?)?;
     }
     prepared.end();
     Ok(())
