@@ -49,16 +49,14 @@ impl Worker for MyWorker {
     }
 
     async fn ticks(&self) -> Result<Streaming<u32>> {
-        let (sender, ticks) = Streaming::channel(1);
-        tokio::spawn(async move {
+        Ok(Streaming::spawn(1, |sender| async move {
             let _watch = Watch("ticks", Instant::now());
-            let mut tick = 0;
-            while sender.send(tick).await.is_ok() {
+            for tick in 0..u32::MAX {
+                sender.send(tick).await?;
                 sleep(Duration::from_millis(40)).await;
-                tick += 1;
             }
-        });
-        Ok(ticks)
+            Ok(())
+        }))
     }
 }
 

@@ -37,16 +37,13 @@ impl Greeter for MyGreeter {
     }
 
     async fn countdown(&self, from: u32) -> Result<Streaming<u32>> {
-        let (sender, numbers) = Streaming::channel(1);
-        tokio::spawn(async move {
+        Ok(Streaming::spawn(1, |sender| async move {
             for number in (0..=from).rev() {
-                if sender.send(number).await.is_err() {
-                    break; // the page was closed
-                }
+                sender.send(number).await?;
                 sleep(Duration::from_millis(100)).await;
             }
-        });
-        Ok(numbers)
+            Ok(())
+        }))
     }
 
     async fn shown(&self, line: String) -> Result<()> {

@@ -13,6 +13,7 @@ use blixard_rpc::{
     CallOptions, Channel, Code, Dispatch, Layer, Result, Router, Status,
     call::{Request, Response},
     codec::Codec,
+    dispatch::BoxFuture,
     iroh_service,
     method::{MethodDescriptor, ServiceDescriptor},
     middleware::{Authorize, Caller, Limit, Measure, Retry},
@@ -61,13 +62,17 @@ impl<D: Dispatch> Dispatch for Saying<D> {
         result
     }
 
-    // Layers forward the two other methods to the inner dispatch.
+    // Layers forward the other methods to the inner dispatch.
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.0.codec(service)
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
         self.0.resolve(path)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        self.0.close_channel()
     }
 }
 

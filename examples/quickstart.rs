@@ -79,7 +79,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         [] => {
             let server = server.spawn().await?;
             // A ticket contains the key and the addresses of the server.
-            every_shape(GreeterClient::connect(server.ticket()).await?).await?;
+            let greeter = GreeterClient::connect(server.ticket()).await?;
+            every_shape(greeter.clone()).await?;
+            greeter.close().await?; // waits for the one-way call
             server.shutdown().await;
         }
         ["serve", ref key_file @ ..] if key_file.len() <= 1 => {
@@ -93,6 +95,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ["call", ticket, name] => {
             let greeter = GreeterClient::connect(ticket).await?;
             println!("{}", greeter.greet(name.into(), false).await?.text);
+            greeter.close().await?;
         }
         _ => return Err("usage: quickstart [serve [KEY_FILE] | call <TICKET> <NAME>]".into()),
     }

@@ -34,7 +34,8 @@ impl Station for MyStation {
         Ok(Streaming::from_iter((0..).map(|number| {
             MADE.fetch_add(1, Ordering::Relaxed);
             reading(number)
-        })))
+        }))
+        .until_shutdown())
     }
 
     async fn mean(&self, mut readings: Streaming<f64>) -> Result<f64> {
@@ -47,16 +48,13 @@ impl Station for MyStation {
     }
 
     async fn convert(&self, mut readings: Streaming<f64>) -> Result<Streaming<f64>> {
-        let (sender, converted) = Streaming::channel(16);
-        tokio::spawn(async move {
-            while let Some(Ok(reading)) = readings.next().await {
-                // `send` fails when the client does not read the stream any more.
-                if sender.send(reading * 1.8 + 32.0).await.is_err() {
-                    break;
-                }
+        // An error or a panic of the task reaches the client.
+        Ok(Streaming::spawn(16, |sender| async move {
+            while let Some(reading) = readings.next().await {
+                sender.send(reading? * 1.8 + 32.0).await?;
             }
-        });
-        Ok(converted)
+            Ok(())
+        }))
     }
 }
 
@@ -90,13 +88,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("  {:.1} °C", station.mean(readings).await?);
 
     println!("both: one reading out, one answer back, in turn");
-    let (sender, readings) = Streaming::channel(1);
+    let (sender, readings) = Streaming::strict_channel(1);
     let mut converted = station.convert(readings).await?;
     for number in 0..3 {
         sender.send(reading(number)).await?;
         println!("  {:.1?} °F", converted.next().await.transpose()?);
     }
-    drop(sender); // ends the stream of requests normally
+    sender.finish(); // completes the stream of requests
     assert!(converted.next().await.is_none());
     Ok(())
 }

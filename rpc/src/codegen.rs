@@ -401,7 +401,20 @@ macro_rules! set_prefix_in_iroh_service_to_rename_this_type {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __client {
-    ($vis:vis $client:ident) => {
+    ($vis:vis $client:ident $(, $connect:ident)?) => {
+        $crate::__client!($vis $client $(, $connect)?; without_base);
+
+        /// Provides `flush` and `close`.
+        // Inherent methods or a trait would conflict with those that programs have added to a client.
+        impl<C> ::core::ops::Deref for $client<C> {
+            type Target = $crate::codegen::Client<C>;
+
+            fn deref(&self) -> &Self::Target {
+                &self.0
+            }
+        }
+    };
+    ($vis:vis $client:ident; without_base) => {
         impl<C: $crate::codegen::Dispatch + $crate::codegen::Clone> $client<C> {
             /// Creates a client that sends its calls through `channel`.
             $vis fn new(channel: C) -> Self {
@@ -419,8 +432,8 @@ macro_rules! __client {
             }
         }
     };
-    ($vis:vis $client:ident, connect) => {
-        $crate::__client!($vis $client);
+    ($vis:vis $client:ident, connect; without_base) => {
+        $crate::__client!($vis $client; without_base);
 
         impl $crate::ConnectClient for $client {
             fn from_connected(channel: $crate::Channel) -> Self {

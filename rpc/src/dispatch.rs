@@ -4,13 +4,19 @@
 //! Generated servers, the [`Router`](crate::Router), pooled channels and all middleware implement it too. Any of them can therefore wrap or
 //! replace any other, and unary and streaming calls take the same path through them.
 
-use std::{fmt, future::Future, pin::Pin, sync::Arc, task::Poll};
+use std::{
+    fmt,
+    future::{Future, ready},
+    pin::Pin,
+    sync::Arc,
+    task::Poll,
+};
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::{
-    call::{Codec, Peer, Request, Response, Standing},
+    call::{Codec, Deliveries, Peer, Request, Response, Standing},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -66,6 +72,15 @@ pub trait Dispatch: Send + Sync + 'static {
         let _ = path;
         None
     }
+
+    /// Closes the connections below this dispatch, for [`Channel::close`]. Client middleware forwards
+    /// this method. By default, the connections stay open until they are dropped.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Channel::flush`] for the channels below.
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(ready(Ok(())))
+    }
 }
 
 /// Runs calls of one unary method, one after the other, without routing, a [`Request`] or an allocation. As a future, it is the current
@@ -108,6 +123,10 @@ impl<D: Dispatch> Dispatch for Arc<D> {
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
         (**self).resolve(path)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        (**self).close_channel()
     }
 }
 
@@ -173,28 +192,65 @@ pub trait Connect: Send + Sync + 'static {
 
 /// A type-erased [`Dispatch`] that is cheap to clone: the default channel of generated clients.
 #[derive(Clone)]
-pub struct Channel(Arc<dyn Erased>);
+pub struct Channel {
+    inner: Arc<dyn Erased>,
+    pub(crate) deliveries: Arc<Deliveries>,
+}
 
 impl Channel {
     /// Erases the type of `dispatch`.
     pub fn new(dispatch: impl Dispatch) -> Self {
-        Self(Arc::new(dispatch))
+        Self {
+            inner: Arc::new(dispatch),
+            deliveries: Arc::default(),
+        }
+    }
+
+    /// Waits until the server has handled the one-way calls that clients have made so far through this
+    /// channel and its clones. The deadlines of these calls limit the wait.
+    ///
+    /// # Errors
+    /// Fails if one-way calls have failed since the last flush, with their number and the last status.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the calls continue, and the next flush reports their failures.
+    pub async fn flush(&self) -> Result<()> {
+        self.deliveries.flush().await
+    }
+
+    /// [Flushes](Self::flush) the channel and closes its connections. Call it before the program ends.
+    ///
+    /// Further calls on this channel and its clones fail with `FAILED_PRECONDITION`. Calls and streams
+    /// in flight continue, and keep their connection open.
+    ///
+    /// # Errors
+    /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
+    pub async fn close(&self) -> Result<()> {
+        let flushed = self.deliveries.close().await;
+        flushed.and(self.inner.close_erased().await)
     }
 
     /// Calls [`Dispatch::dispatch_owned`] on the erased dispatch.
     pub(crate) fn owned(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
-        Arc::clone(&self.0).owned_erased(request)
+        match self.deliveries.admit(&request) {
+            Ok(()) => Arc::clone(&self.inner).owned_erased(request),
+            Err(status) => Box::pin(ready(Err(status))),
+        }
     }
 }
 
 impl Dispatch for Channel {
     #[inline]
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        self.0.dispatch_erased(request)
+        self.dispatch_boxed(request)
     }
 
+    #[inline]
     fn dispatch_boxed(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
-        self.0.dispatch_erased(request)
+        match self.deliveries.admit(&request) {
+            Ok(()) => self.inner.dispatch_erased(request),
+            Err(status) => Box::pin(ready(Err(status))),
+        }
     }
 
     fn dispatch_owned(self: &Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>> {
@@ -202,16 +258,20 @@ impl Dispatch for Channel {
     }
 
     fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        self.0.direct_erased(method)
+        self.inner.direct_erased(method)
     }
 
     #[inline]
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec_erased(service)
+        self.inner.codec_erased(service)
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.0.resolve_erased(path)
+        self.inner.resolve_erased(path)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.close())
     }
 }
 
@@ -230,6 +290,7 @@ trait Erased: Send + Sync {
     fn direct_erased(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>>;
     fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec;
     fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor>;
+    fn close_erased(&self) -> BoxFuture<'_, Result<()>>;
 }
 
 impl<D: Dispatch> Erased for D {
@@ -251,5 +312,9 @@ impl<D: Dispatch> Erased for D {
 
     fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor> {
         self.resolve(path)
+    }
+
+    fn close_erased(&self) -> BoxFuture<'_, Result<()>> {
+        self.close_channel()
     }
 }

@@ -165,6 +165,9 @@ impl Echo for Script {
     }
 
     async fn note(&self, Text(event): Text) {
+        if event == "hang" {
+            std::future::pending::<()>().await;
+        }
         self.notes.lock().unwrap().push(event);
     }
 

@@ -29,10 +29,25 @@ struct Inner {
     details: Vec<Detail>,
     metadata: Metadata,
     source: Option<Arc<dyn StdError + Send + Sync>>,
-    accepted: bool,
+    /// The details as a gRPC server has sent them, if encoding `details` gives other bytes.
+    raw_details: Option<Bytes>,
+    accepted: Accepted,
     wrong_codec: bool,
     /// Whether the message says in plain words what the source says.
     explains_source: bool,
+}
+
+/// Whether a handler has seen the call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Accepted {
+    Maybe,
+    /// A gRPC trailer denies it, but a handler may have copied that trailer from another call.
+    #[cfg(feature = "grpc")]
+    Unconfirmed,
+    No,
+    /// No, and the caller has received the status. If the status appears in a call again, a layer or
+    /// a handler has passed it on, and it says nothing about that call.
+    NoAndReturned,
 }
 
 /// A typed detail of a [`Status`], in the form of a [`google.protobuf.Any`](https://protobuf.dev/programming-guides/proto3/#any).
@@ -103,7 +118,8 @@ impl Status {
             details: Vec::new(),
             metadata: Metadata::new(),
             source: None,
-            accepted: true,
+            raw_details: None,
+            accepted: Accepted::Maybe,
             wrong_codec: false,
             explains_source: false,
         }))
@@ -141,9 +157,12 @@ impl Status {
     /// Returns whether the server may have begun to process the call.
     ///
     /// `false` is a guarantee that no handler saw the call. Even a call that is not idempotent can then be sent again.
+    ///
+    /// The guarantee covers one call and one hop. A handler, a layer or a relay that passes the status
+    /// on does not pass on the guarantee.
     #[must_use]
     pub fn was_accepted(&self) -> bool {
-        self.0.accepted
+        !matches!(self.0.accepted, Accepted::No | Accepted::NoAndReturned)
     }
 
     /// Creates the status of a call whose codec does not fit the connection, because the connection was replaced after the call had been
@@ -168,6 +187,17 @@ impl Status {
     #[must_use]
     pub fn with_detail(mut self, detail: Detail) -> Self {
         self.0.details.push(detail);
+        self.0.raw_details = None;
+        self
+    }
+
+    /// Returns the content of `grpc-status-details-bin`, if it must be forwarded as bytes.
+    pub(crate) fn raw_details(&self) -> Option<&Bytes> {
+        self.0.raw_details.as_ref()
+    }
+
+    pub(crate) fn with_raw_details(mut self, raw: Option<Bytes>) -> Self {
+        self.0.raw_details = raw;
         self
     }
 
@@ -188,7 +218,7 @@ impl Status {
     /// Marks the call as not accepted: no handler saw it. See [`was_accepted`](Self::was_accepted).
     #[must_use]
     pub fn with_not_accepted(mut self) -> Self {
-        self.0.accepted = false;
+        self.0.accepted = Accepted::No;
         self
     }
 
@@ -196,7 +226,7 @@ impl Status {
     /// the handler's own call. The call that the handler serves was accepted in any case, so the status is marked as accepted.
     #[must_use]
     pub(crate) fn of_handler(mut self) -> Self {
-        self.0.accepted = true;
+        self.0.accepted = Accepted::Maybe;
         self.0.wrong_codec = false;
         self
     }
@@ -204,8 +234,42 @@ impl Status {
     /// Marks the call as accepted: a handler may have seen it on an earlier attempt.
     #[must_use]
     pub(crate) fn with_accepted(mut self) -> Self {
-        self.0.accepted = true;
+        self.0.accepted = Accepted::Maybe;
         self
+    }
+
+    /// Removes a refusal that belongs to another call.
+    pub(crate) fn of_this_call(self) -> Self {
+        if self.0.accepted == Accepted::NoAndReturned {
+            self.of_handler()
+        } else {
+            self
+        }
+    }
+
+    /// Converts the status into the error that the caller receives.
+    #[cold]
+    pub(crate) fn returned<E: From<Self>>(self) -> E {
+        let mut status = self.of_this_call();
+        status.0.wrong_codec = false;
+        if status.0.accepted == Accepted::No {
+            status.0.accepted = Accepted::NoAndReturned;
+        }
+        status.into()
+    }
+
+    /// Treats a refusal as accepted until its origin is confirmed.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn unconfirmed(mut self) -> Self {
+        if !self.was_accepted() {
+            self.0.accepted = Accepted::Unconfirmed;
+        }
+        self
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.0.accepted == Accepted::Unconfirmed
     }
 }
 
@@ -221,7 +285,8 @@ impl fmt::Debug for Status {
             details,
             metadata,
             source,
-            accepted,
+            raw_details: _,
+            accepted: _,
             wrong_codec: _,
             explains_source: _,
         } = &*self.0;
@@ -236,8 +301,8 @@ impl fmt::Debug for Status {
         if let Some(source) = source {
             out.field("source", source);
         }
-        if !accepted {
-            out.field("accepted", accepted);
+        if !self.was_accepted() {
+            out.field("accepted", &false);
         }
         out.finish()
     }
@@ -272,7 +337,7 @@ impl Status {
             }
             source = unexplained_source(error);
         }
-        if !inner.accepted {
+        if !self.was_accepted() {
             f.write_str("; not accepted")?;
         }
         if !inner.details.is_empty() {

@@ -1,12 +1,18 @@
-//! Tests of `serve` and `connect`, and of traces through several services.
+//! Tests of `serve` and `connect`, of the guarantees of their calls, and of traces through several services.
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
+mod at_most_once;
+mod closing;
+mod complete;
+mod details;
 mod errors;
 #[cfg(unix)]
 mod process;
+mod restart;
 mod targets;
 mod telemetry;
+mod work;
 
 use std::time::Duration;
 

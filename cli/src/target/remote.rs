@@ -170,6 +170,8 @@ impl Remote {
 
     /// Tells the server that the connections end, so that it cancels the calls in flight at once.
     pub(crate) async fn close(&self) {
+        // Calls by path are never one-way, so their callers have received all errors.
+        let _ = self.channel().close().await;
         if let Transport::Iroh { endpoint, .. } = &self.0 {
             let _ = timeout(CLOSE_TIME, endpoint.close()).await;
         }

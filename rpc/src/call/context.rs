@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use tokio::{sync::Notify, time::Instant};
 
-use super::{Compression, Extensions, Method, Peer, Request};
+use super::{Compression, Extensions, Method, Peer, Request, Shutdown};
 use crate::{
     metadata::{InvalidMetadata, Metadata},
     method::Priority,
@@ -175,6 +175,27 @@ impl Context {
         notified.as_mut().enable();
         if !self.is_cancelled() {
             notified.await;
+        }
+    }
+
+    /// Returns whether the server has begun to shut down. The call can continue for the grace period.
+    #[must_use]
+    pub fn is_shutting_down(&self) -> bool {
+        self.extension().is_some_and(Shutdown::has_begun)
+    }
+
+    /// Completes when the server begins to shut down. A handler that waits for an event should then
+    /// return `UNAVAILABLE`. For streams, see [`until_shutdown`](crate::Streaming::until_shutdown).
+    ///
+    /// Never completes without a server of this crate, such as in [`Memory`](crate::Memory) or in
+    /// tonic's server.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn shutting_down(&self) {
+        match self.extension::<Shutdown>() {
+            Some(shutdown) => shutdown.clone().begun().await,
+            None => std::future::pending().await,
         }
     }
 

@@ -24,6 +24,10 @@ impl Extensions {
         *self = Self(Some(Arc::new(Entry { value, before })));
     }
 
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     pub(crate) fn get<T: Any>(&self) -> Option<&T> {
         let mut entry = self.0.as_deref();
         while let Some(Entry { value, before }) = entry {

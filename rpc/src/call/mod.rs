@@ -2,17 +2,21 @@
 
 mod certificate;
 mod context;
+mod delivery;
 mod error;
+mod execution;
 mod expiry;
 mod extensions;
 mod kept;
 mod key_id;
+mod panic;
 mod payload;
 mod peer;
 mod recall;
 mod replay;
 mod request;
 mod response;
+mod shutdown;
 mod standing;
 
 pub use crate::codec::Codec;
@@ -20,15 +24,18 @@ pub use certificate::Certificate;
 pub use context::Context;
 #[doc(hidden)]
 pub use context::IsContext;
+pub(crate) use delivery::{Deliveries, Delivery, Detached};
 pub use error::CallError;
 #[doc(hidden)]
 pub use error::{Fallible, fails_with};
+pub(crate) use execution::Executions;
 pub(crate) use expiry::{Expiry, Side};
 pub(crate) use extensions::Extensions;
 pub(crate) use kept::Kept;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
+pub(crate) use panic::catch;
 #[cfg(feature = "grpc")]
 pub(crate) use payload::Wish;
 #[cfg(any(feature = "grpc", feature = "transcode"))]
@@ -40,4 +47,5 @@ pub(crate) use recall::{Recall, unless_recalled};
 pub use replay::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
 pub use request::{Method, Request};
 pub use response::Response;
+pub(crate) use shutdown::Shutdown;
 pub use standing::Standing;

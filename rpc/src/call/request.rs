@@ -4,7 +4,7 @@ use std::{any::Any, fmt, sync::Arc};
 
 use tokio::time::Instant;
 
-use super::{Body, Compression, Extensions, Peer, Recall};
+use super::{Body, Compression, Executions, Extensions, Peer, Recall};
 use crate::{
     codec::Codec,
     metadata::Metadata,
@@ -74,6 +74,7 @@ pub struct Request {
     pub(crate) compression: Option<Arc<Compression>>,
     /// Values that middleware passes to the handler.
     pub(crate) extensions: Extensions,
+    pub(crate) executions: Executions,
 }
 
 impl Request {
@@ -109,6 +110,7 @@ impl Request {
             has_own_deadline: false,
             compression: None,
             extensions: Extensions::new(),
+            executions: Executions::UNWATCHED,
         }
     }
 
@@ -126,6 +128,7 @@ impl Request {
             has_own_deadline: self.has_own_deadline,
             compression: self.compression.clone(),
             extensions: self.extensions.clone(),
+            executions: self.executions.clone(),
         }
     }
 
@@ -156,6 +159,7 @@ impl Request {
 
     /// Returns whether the method has no response.
     #[must_use]
+    #[inline]
     pub fn is_oneway(&self) -> bool {
         self.method.descriptor().is_some_and(|method| method.oneway)
     }

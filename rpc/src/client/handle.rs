@@ -1,16 +1,25 @@
 //! [`Client`]: the base of generated clients.
 
-use std::{fmt, sync::Arc};
+use std::{
+    any::Any,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use super::options::CallOptions;
-use crate::dispatch::Dispatch;
+use crate::{
+    call::Deliveries,
+    dispatch::{Channel, Dispatch},
+    status::Result,
+};
 
 /// The base of every generated client: a channel, and the options of the calls that are made through it.
-#[derive(Clone)]
 pub struct Client<C> {
     pub(super) channel: C,
     /// `None` for clients without options, which then skip all work for options.
     pub(super) options: Option<Arc<CallOptions>>,
+    /// The one-way calls of this client and its clones. Created on demand, because `new` is `const`.
+    deliveries: OnceLock<Arc<Deliveries>>,
 }
 
 impl<C: Dispatch> Client<C> {
@@ -19,6 +28,7 @@ impl<C: Dispatch> Client<C> {
         Self {
             channel,
             options: None,
+            deliveries: OnceLock::new(),
         }
     }
 
@@ -34,14 +44,52 @@ impl<C: Dispatch> Client<C> {
             None => options,
         };
         Self {
-            channel: self.channel.clone(),
             options: Some(Arc::new(options)),
+            ..self.clone()
         }
     }
 
     /// Returns the channel.
     pub const fn channel(&self) -> &C {
         &self.channel
+    }
+
+    /// Waits until the server has handled the one-way calls of this client and its clones. If the
+    /// client has a [`Channel`], this is [`Channel::flush`].
+    ///
+    /// # Errors
+    /// Fails if one-way calls have failed since the last flush.
+    pub async fn flush(&self) -> Result<()> {
+        self.deliveries().flush().await
+    }
+
+    /// [Flushes](Self::flush) the client, and closes its channel for all clients that share it. See
+    /// [`Channel::close`].
+    ///
+    /// # Errors
+    /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
+    pub async fn close(&self) -> Result<()> {
+        let flushed = self.flush().await;
+        flushed.and(self.channel.close_channel().await)
+    }
+
+    /// Returns the record of one-way calls. That of a [`Channel`] must also learn of the calls that fail
+    /// before they reach the channel.
+    pub(super) fn deliveries(&self) -> &Arc<Deliveries> {
+        match (&self.channel as &dyn Any).downcast_ref::<Channel>() {
+            Some(channel) => &channel.deliveries,
+            None => self.deliveries.get_or_init(Arc::default),
+        }
+    }
+}
+
+impl<C: Clone> Clone for Client<C> {
+    fn clone(&self) -> Self {
+        Self {
+            channel: self.channel.clone(),
+            options: self.options.clone(),
+            deliveries: Arc::clone(self.deliveries.get_or_init(Arc::default)).into(),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    call::{Batch, BodyStream, CallError, Encoded},
+    call::{Batch, BodyStream, CallError, Encoded, catch},
     status::{Result, Status},
 };
 
@@ -31,13 +31,15 @@ impl<Q: 'static, E> Unpin for Requests<Q, E> {}
 impl<Q: Send + 'static, E: CallError> BodyStream for Requests<Q, E> {
     fn poll_message(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes>>> {
         let this = self.get_mut();
-        let polled = this.stream.poll_message(cx);
+        let polled = catch(this.path, "request stream", || this.stream.poll_message(cx))
+            .unwrap_or_else(|panicked| Poll::Ready(Some(Err(panicked))));
         this.watch(polled)
     }
 
     fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
         let this = self.get_mut();
-        let polled = this.stream.poll_batch(cx);
+        let polled = catch(this.path, "request stream", || this.stream.poll_batch(cx))
+            .unwrap_or_else(|panicked| this.stream.fail(panicked));
         this.watch(polled)
     }
 }
@@ -50,7 +52,8 @@ impl<Q: 'static, E> Requests<Q, E> {
                 Poll::Pending
             }
             Poll::Ready(Some(Err(status))) => {
-                self.progress.fail(status);
+                // The handler may have begun, whatever the source of the requests reports.
+                self.progress.fail(status.of_handler());
                 let status = format!("{}: the request stream failed", self.path);
                 Poll::Ready(Some(Err(Status::cancelled(status))))
             }

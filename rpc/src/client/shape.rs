@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     call::{
-        Batch, Body, CallError, Codec, Coding, Encoded, Expiry, Method, Request, Response, Side,
-        Streaming,
+        Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
+        Response, Side, Streaming,
     },
     dispatch::Dispatch,
     metadata::Metadata,
@@ -42,9 +42,11 @@ impl<C: Dispatch> Client<C> {
         E: CallError,
     {
         // Nearly all calls use this future. It is therefore kept small: the rare paths are boxed.
-        let mut call = self.begin(method).map_err(E::from)?;
+        let mut call = self.begin(method).map_err(Status::returned::<E>)?;
         let codec = self.channel.codec(method.service());
-        let message = call.encode(codec, &request).map_err(E::from)?;
+        let message = call
+            .encode(codec, &request)
+            .map_err(Status::returned::<E>)?;
         let dispatched = call.request(codec, Body::one(message));
         let result = call
             .expiry
@@ -55,16 +57,16 @@ impl<C: Dispatch> Client<C> {
                 Some(message) => call.decode(codec, message, response.body),
                 None => Box::pin(self.read_one(&mut call, codec, response, None)).await,
             },
-            Err(status) if status.is_wrong_codec() && codec != Codec::Protobuf => {
+            Err(status) if call.may_encode_again(&status) && codec != Codec::Protobuf => {
                 Box::pin(async {
-                    let (response, codec) = self.dispatch_again(&mut call, request).await?;
+                    let (response, codec) = self.dispatch_again(&mut call, request, None).await?;
                     self.read_one(&mut call, codec, response, None).await
                 })
                 .await
             }
             Err(status) => Err(status),
         }
-        .map_err(E::from)
+        .map_err(Status::returned)
     }
 
     /// Makes a call with one request and a stream of responses.
@@ -87,10 +89,10 @@ impl<C: Dispatch> Client<C> {
     {
         let call = async {
             let mut call = self.begin(method)?;
-            let (response, codec) = self.dispatch_one(&mut call, request).await?;
+            let (response, codec) = self.dispatch_one(&mut call, request, None).await?;
             Ok(read_stream(call, codec, Answer::Ready(response), None))
         };
-        call.await.map_err(E::from)
+        call.await.map_err(Status::returned)
     }
 
     /// Makes a call with a stream of requests and one response. An error in `requests` cancels the call and is returned.
@@ -121,7 +123,7 @@ impl<C: Dispatch> Client<C> {
             self.read_one(&mut call, codec, response, Some(&progress))
                 .await
         };
-        call.await.map_err(E::from)
+        call.await.map_err(Status::returned)
     }
 
     /// Makes a call with independent streams of requests and responses. An error in `requests` cancels the call and is returned.
@@ -164,18 +166,21 @@ impl<C: Dispatch> Client<C> {
             };
             Ok(read_stream(call, codec, answer, Some(progress)))
         };
-        call.await.map_err(E::from)
+        call.await.map_err(Status::returned)
     }
 
     /// Makes a one-way call: one request and no response. The future completes when the transport has queued the request. A call that
-    /// cannot be queued is counted and logged.
+    /// cannot be queued is counted and logged. [`flush`](Self::flush) waits for the call, and reports its failure.
     pub async fn oneway<Q: Send + 'static>(&self, method: &'static MethodDescriptor, request: Q) {
+        let delivery = Arc::<Delivery>::default();
+        delivery.add_to(self.deliveries());
         let call = async {
             let mut call = self.begin(method)?;
-            self.dispatch_one(&mut call, request).await
+            self.dispatch_one(&mut call, request, Some(&delivery)).await
         };
         if let Err(status) = call.await {
             observe::oneway_dropped(method.path, &status);
+            delivery.fail(status);
         }
     }
 
@@ -204,16 +209,17 @@ impl<C: Dispatch> Client<C> {
         &self,
         call: &mut Outgoing<'_>,
         request: Q,
+        delivery: Option<&Arc<Delivery>>,
     ) -> Result<(Response, Codec)> {
         let service = call.method.service();
         let codec = self.channel.codec(service);
         let message = call.encode(codec, &request)?;
         // Only a call in another codec than protobuf may have to be encoded again.
         let kept = (codec != Codec::Protobuf).then_some(request);
-        match self.dispatch_message(call, codec, message).await {
+        match self.dispatch_message(call, codec, message, delivery).await {
             // The connection for which the codec was chosen was replaced, and no server has seen the call.
-            Err(status) if status.is_wrong_codec() => match kept {
-                Some(request) => self.dispatch_again(call, request).await,
+            Err(status) if call.may_encode_again(&status) => match kept {
+                Some(request) => self.dispatch_again(call, request, delivery).await,
                 None => Err(status),
             },
             result => Ok((result?, codec)),
@@ -225,11 +231,14 @@ impl<C: Dispatch> Client<C> {
         &self,
         call: &mut Outgoing<'_>,
         request: Q,
+        delivery: Option<&Arc<Delivery>>,
     ) -> Result<(Response, Codec)> {
         let codec = self.channel.codec(call.method.service());
         let message = call.encode(codec, &request)?;
         drop(request);
-        let response = self.dispatch_message(call, codec, message).await?;
+        let response = self
+            .dispatch_message(call, codec, message, delivery)
+            .await?;
         Ok((response, codec))
     }
 
@@ -238,8 +247,12 @@ impl<C: Dispatch> Client<C> {
         call: &mut Outgoing<'_>,
         codec: Codec,
         message: Bytes,
+        delivery: Option<&Arc<Delivery>>,
     ) -> Result<Response> {
-        let request = call.request(codec, Body::one(message));
+        let mut request = call.request(codec, Body::one(message));
+        if let Some(delivery) = delivery {
+            delivery.attach(&mut request);
+        }
         let result = call.expiry.run(pin!(self.channel.dispatch(request))).await;
         call.captured(result)
     }
@@ -298,7 +311,8 @@ impl<C: Dispatch> Client<C> {
                 }
             };
             let result = call.expiry.run(pin!(read)).await;
-            call.captured_error(result)?
+            // A call with a response was accepted.
+            call.captured_error(result.map_err(Status::with_accepted))?
         } else {
             match body.next().await {
                 Some(message) => message?,
@@ -386,6 +400,11 @@ impl Outgoing<'_> {
             compression: options.and_then(CallOptions::compression),
             ..Request::new(method, codec, body)
         }
+    }
+
+    /// Returns whether the call has failed for its codec, and may be sent again.
+    fn may_encode_again(&self, status: &Status) -> bool {
+        status.is_wrong_codec() && (self.method.idempotent || !status.was_accepted())
     }
 
     fn capture(&self) -> Option<ResponseMetadata> {

@@ -43,6 +43,11 @@ pub trait Link: Clone + Send + Sync + 'static {
     /// Closes the connection immediately. Data that was not delivered is lost.
     fn close(&self, code: CloseCode, reason: &str);
 
+    /// Resolves when the packet that announces [`close`](Self::close) was sent, so that the process can end.
+    fn close_sent(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
     /// Resolves when the connection is closed, with the reason.
     fn closed(&self) -> impl Future<Output = Broken> + Send;
 

@@ -2,9 +2,11 @@
 
 use std::{fmt, sync::Arc};
 
+use futures_util::TryFutureExt as _;
+
 use crate::{
     call::{Codec, Request, Response},
-    dispatch::{Channel, Dispatch, Layer},
+    dispatch::{BoxFuture, Channel, Dispatch, Layer},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -58,7 +60,7 @@ where
     fn layer<D: Dispatch>(&self, inner: D) -> ByFn<F> {
         ByFn {
             function: Arc::clone(&self.0),
-            next: Next(Channel::new(inner)),
+            next: Next(Arc::new(Channel::new(inner))),
         }
     }
 }
@@ -74,8 +76,13 @@ where
     F: Fn(Request, Next) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<Response>> + Send,
 {
-    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        (self.function)(request, self.next.clone())
+    fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
+        let check = request.executions.watch();
+        (self.function)(request, self.next.clone()).map_err(check)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        self.next.0.close_channel()
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
@@ -89,7 +96,7 @@ where
 
 /// The rest of the way of a call: further layers, and the service or the connection.
 #[derive(Clone, Debug)]
-pub struct Next(Channel);
+pub struct Next(Arc<Channel>);
 
 impl Next {
     /// Continues the call.

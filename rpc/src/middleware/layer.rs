@@ -38,6 +38,10 @@ impl<Outer: Layer, Inner: Layer> Layer for Stack<Outer, Inner> {
 /// Implements the methods of [`Dispatch`] that no middleware changes, by calling the inner dispatch.
 macro_rules! as_inner {
     () => {
+        fn close_channel(&self) -> $crate::dispatch::BoxFuture<'_, $crate::status::Result<()>> {
+            self.inner.close_channel()
+        }
+
         fn codec(
             &self,
             service: &'static $crate::method::ServiceDescriptor,

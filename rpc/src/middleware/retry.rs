@@ -129,11 +129,16 @@ impl<D: Dispatch> Dispatch for Retried<D> {
             .descriptor()
             .is_some_and(|method| method.idempotent);
         let deadline = request.deadline;
+        let mut was_accepted = false;
         for attempt in 1.. {
+            let check = request.executions.watch();
             let status = match self.inner.dispatch(request).await {
                 Ok(response) => return Ok(response),
-                Err(status) => status,
+                // A refusal says nothing about the earlier attempts.
+                Err(status) if was_accepted => status.with_accepted(),
+                Err(status) => check(status),
             };
+            was_accepted = status.was_accepted();
             let Some(delay) = self
                 .retry
                 .next_delay(attempt, idempotent, deadline, &status)

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::log_limiter::LogLimiter;
 use crate::status::Status;
 
-/// Returns the number of one-way calls of this process that were dropped before they were queued.
+/// Returns the number of one-way calls of this process that were dropped before they were queued, or refused.
 #[must_use]
 pub fn oneway_dropped_total() -> u64 {
     DROPPED.load(Ordering::Relaxed)

@@ -5,6 +5,7 @@ use std::{
     fmt,
     panic::{RefUnwindSafe, UnwindSafe},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
 };
 
 use super::{
@@ -14,8 +15,8 @@ use super::{
     target::{HasWaiter, Target},
 };
 use crate::{
-    call::{Codec, Method, Request, Response},
-    dispatch::{Connect, Dispatch},
+    call::{Codec, Deliveries, Method, Request, Response},
+    dispatch::{BoxFuture, Connect, Dispatch},
     method::ServiceDescriptor,
     status::{Result, Status},
 };
@@ -64,6 +65,8 @@ pub struct Pool<C: Connect> {
 struct Inner<C: Connect> {
     connect: Arc<C>,
     config: PoolConfig,
+    /// Time for which calls wait for a server that has closed a working connection.
+    restart_time: Duration,
     targets: Mutex<HashMap<C::Peer, Arc<Target<C>>>>,
 }
 
@@ -75,10 +78,22 @@ impl<C: Connect> Pool<C> {
 
     /// Creates a pool with the given limits and timeouts.
     pub fn with_config(connect: C, config: PoolConfig) -> Self {
+        Self::build(connect, config, Duration::ZERO)
+    }
+
+    /// Creates a pool whose calls wait for a server that restarts, because they have no other server.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn waiting_for_restarts(connect: C) -> Self {
+        const RESTART_TIME: Duration = Duration::from_secs(3);
+        Self::build(connect, PoolConfig::default(), RESTART_TIME)
+    }
+
+    fn build(connect: C, config: PoolConfig, restart_time: Duration) -> Self {
         Self {
             inner: Arc::new(Inner {
                 connect: Arc::new(connect),
                 config,
+                restart_time,
                 targets: Mutex::default(),
             }),
             retries: true,
@@ -116,11 +131,13 @@ impl<C: Connect> Pool<C> {
                 peer.clone(),
                 Arc::clone(connect),
                 *config,
+                self.inner.restart_time,
                 Box::new(admit),
             ))
         });
         PooledChannel {
             target: Arc::clone(target),
+            deliveries: Arc::default(),
             retries: self.retries,
         }
     }
@@ -203,6 +220,7 @@ impl<C: Connect> fmt::Debug for Pool<C> {
 /// A channel to one peer, over the connections of a [`Pool`].
 pub struct PooledChannel<C: Connect> {
     target: Arc<Target<C>>,
+    deliveries: Arc<Deliveries>,
     retries: bool,
 }
 
@@ -223,6 +241,27 @@ impl<C: Connect> PooledChannel<C> {
         self.target.connection(&method, None, None).await.map(drop)
     }
 
+    /// Waits for the one-way calls of this channel, like [`Channel::flush`](crate::Channel::flush).
+    ///
+    /// # Errors
+    /// Fails if one-way calls have failed since the last flush.
+    pub async fn flush(&self) -> Result<()> {
+        self.deliveries.flush().await
+    }
+
+    /// Closes this channel, like [`Channel::close`](crate::Channel::close). Other channels of the pool
+    /// complete their calls, and connect again.
+    ///
+    /// # Errors
+    /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
+    pub async fn close(&self) -> Result<()> {
+        let mut result = self.deliveries.close().await;
+        for entry in self.target.entries() {
+            result = result.and(entry.close().await);
+        }
+        result
+    }
+
     /// Returns whether the peer currently has an open connection.
     #[must_use]
     pub fn is_connected(&self) -> bool {
@@ -233,7 +272,11 @@ impl<C: Connect> PooledChannel<C> {
 
 impl<C: Connect> Dispatch for PooledChannel<C> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        send(&self.target, self.retries, request)
+        send(&self.target, &self.deliveries, self.retries, request)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.close())
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
@@ -249,6 +292,7 @@ impl<C: Connect> Clone for PooledChannel<C> {
     fn clone(&self) -> Self {
         Self {
             target: Arc::clone(&self.target),
+            deliveries: Arc::clone(&self.deliveries),
             retries: self.retries,
         }
     }

@@ -12,7 +12,7 @@ use std::{
 use tokio::{
     sync::Notify,
     task::AbortHandle,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     code::Code,
-    dispatch::Connect,
+    dispatch::{Connect, Dispatch as _},
     explain::no_answer,
     random::random_u64,
     status::{Result, Status},
@@ -141,15 +141,31 @@ impl<C: Connect> Entry<C> {
         self.events.changed.notify_waiters();
     }
 
+    /// Removes the connection from the pool, and closes it unless a call uses it.
+    pub(super) async fn close(&self) -> Result<()> {
+        let connection = self.connection();
+        self.evict();
+        // After the eviction, no further call can get this connection.
+        let is_idle = self.lock().slot.calls() == 0;
+        match connection {
+            Some(connection) if is_idle => connection.close_channel().await,
+            _ => Ok(()),
+        }
+    }
+
     /// Opens a connection in a separate task, because other calls may still wait for the connection when the caller gives up. No lock is
     /// held while connecting.
-    pub(super) fn dial(self: &Arc<Self>, attempt: u64) {
+    ///
+    /// If the server has closed a working connection, the task keeps trying until `restart_time` after that.
+    pub(super) fn dial(self: &Arc<Self>, attempt: u64, restart_time: Duration) {
+        let retry_until = self.lock().slot.drained_at().map(|at| at + restart_time);
         let task = tokio::spawn(dial_and_watch(
             Arc::downgrade(self),
             Arc::clone(&self.connect),
             self.peer.clone(),
             self.config,
             attempt,
+            retry_until,
         ));
         let mut state = self.lock();
         if attempt == state.slot.attempt() {
@@ -237,12 +253,24 @@ async fn dial_and_watch<C: Connect>(
     peer: C::Peer,
     config: PoolConfig,
     attempt: u64,
+    retry_until: Option<Instant>,
 ) {
     let fail_on_drop = FailOnDrop {
         entry: entry.clone(),
         attempt,
     };
-    let result = timeout(config.connect_timeout, connect.connect(&peer))
+    let connected = async {
+        loop {
+            match connect.connect(&peer).await {
+                Err(status)
+                    if status.code() == Code::Unavailable
+                        && retry_until.is_some_and(|until| Instant::now() < until) => {}
+                result => return result,
+            }
+            sleep(RESTART_INTERVAL).await;
+        }
+    };
+    let result = timeout(config.connect_timeout, connected)
         .await
         .unwrap_or_else(|_| Err(Status::deadline_exceeded(no_answer(config.connect_timeout))));
     drop(connect);
@@ -284,6 +312,9 @@ async fn dial_and_watch<C: Connect>(
         }
     }
 }
+
+/// Pause between the attempts to reach a server that restarts.
+const RESTART_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reports a failed attempt when dropped, so that no call waits forever if the connector panics.
 struct FailOnDrop<C: Connect> {

@@ -13,7 +13,10 @@ use tokio::time::{Instant, sleep};
 use super::{entry::Lease, target::Target};
 use crate::{
     backoff::Backoff,
-    call::{Batch, Body, BodyStream, Kept, Method, Recall, Request, Response, unless_recalled},
+    call::{
+        Batch, Body, BodyStream, Deliveries, Kept, Method, Recall, Request, Response,
+        unless_recalled,
+    },
     code::Code,
     dispatch::{Connect, Dispatch},
     metadata::Metadata,
@@ -47,9 +50,11 @@ const MAX_RESENDS: u32 = 1000;
 /// Makes a call on a connection of `target`, and sends the call again where that is safe.
 pub(super) async fn send<C: Connect>(
     target: &Arc<Target<C>>,
+    deliveries: &Arc<Deliveries>,
     retries: bool,
     mut request: Request,
 ) -> Result<Response> {
+    deliveries.admit(&request)?;
     let mut lease = target
         .connection(&request.method, request.deadline, request.recall.as_ref())
         .await?;
@@ -131,6 +136,7 @@ impl<C: Connect> FailedCall<'_, C> {
         mut status: Status,
     ) -> Result<Response> {
         loop {
+            status = status.of_this_call();
             let Some(delay) = self.next_delay(&lease, &status).await else {
                 return Err(self.end(status));
             };

@@ -30,6 +30,8 @@ pub(super) struct Slot<K> {
     /// server that shuts down resets the connections that it has not accepted yet, while another server may already have taken over its
     /// port.
     retries_refusal: bool,
+    /// Time at which the server last ended a connection in a way that announces a shutdown.
+    drained_at: Option<Instant>,
     /// Time at which the connection became idle. It has no meaning while calls are in flight.
     last_used: Instant,
     /// The connection that was discarded last. The caller must drop it without holding a lock.
@@ -88,6 +90,7 @@ impl<K: Clone> Slot<K> {
             answered: false,
             early_closes: 0,
             retries_refusal: false,
+            drained_at: None,
             last_used: now,
             discarded: None,
         }
@@ -183,6 +186,7 @@ impl<K: Clone> Slot<K> {
         if attempt != self.attempts {
             return;
         }
+        self.drained_at = (!reason.was_accepted()).then_some(now);
         if self.answered || now.saturating_duration_since(*since) >= config.stable_after {
             self.reset();
             self.retries_refusal = true;
@@ -239,6 +243,10 @@ impl<K: Clone> Slot<K> {
     /// Returns the number of calls in flight, including calls on earlier connections.
     pub(super) const fn calls(&self) -> usize {
         self.calls
+    }
+
+    pub(super) const fn drained_at(&self) -> Option<Instant> {
+        self.drained_at
     }
 
     /// Returns the number of the latest attempt, which is also the number of the open connection.

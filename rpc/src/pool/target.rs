@@ -43,6 +43,7 @@ pub(super) struct Target<C: Connect> {
     pub(super) peer: C::Peer,
     connect: Arc<C>,
     config: PoolConfig,
+    restart_time: Duration,
     admit: Admit,
     events: Arc<Events>,
     addressing: Addressing<C>,
@@ -86,7 +87,13 @@ enum Acquired<C: Connect> {
 }
 
 impl<C: Connect> Target<C> {
-    pub(super) fn new(peer: C::Peer, connect: Arc<C>, config: PoolConfig, admit: Admit) -> Self {
+    pub(super) fn new(
+        peer: C::Peer,
+        connect: Arc<C>,
+        config: PoolConfig,
+        restart_time: Duration,
+        admit: Admit,
+    ) -> Self {
         let events = Arc::<Events>::default();
         let addressing = if connect.resolve(&peer).is_some() {
             Addressing::Named(Mutex::new(Addresses {
@@ -109,6 +116,7 @@ impl<C: Connect> Target<C> {
             peer,
             connect,
             config,
+            restart_time,
             admit,
             events,
             addressing,
@@ -247,7 +255,7 @@ impl<C: Connect> Target<C> {
     fn dial(&self, entry: &Arc<Entry<C>>, attempt: u64, has_waiter: HasWaiter) -> Result<()> {
         match (self.admit)(has_waiter) {
             Ok(()) => {
-                entry.dial(attempt);
+                entry.dial(attempt, self.restart_time);
                 Ok(())
             }
             Err(status) => {

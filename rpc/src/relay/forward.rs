@@ -8,8 +8,7 @@ use super::{
 };
 use crate::{
     call::{Body, Codec, Expiry, Request, Response, Side},
-    code::Code,
-    dispatch::{Channel, Dispatch},
+    dispatch::{BoxFuture, Channel, Dispatch},
     status::{Result, Status},
 };
 
@@ -92,13 +91,19 @@ impl<D: Dispatch> Dispatch for Relay<D> {
         };
         Ok(response)
     }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        self.upstream.close_channel()
+    }
 }
 
 /// Keeps the caller from sending a refused call again. The upstream channel has done so already, and the attempts of each hop would multiply.
+/// The refusal remains available as the source.
 fn without_resend(status: Status) -> Status {
-    if status.code() == Code::Unavailable {
-        status.with_accepted()
-    } else {
+    // A wrong codec concerns a client in this process, which encodes the call again.
+    if status.was_accepted() || status.is_wrong_codec() {
         status
+    } else {
+        status.clone().with_accepted().with_source(status)
     }
 }

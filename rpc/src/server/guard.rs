@@ -1,8 +1,6 @@
 //! Isolation of handlers: [`Guarded`] enforces the deadline of a call and catches the panics of its handler.
 
 use std::{
-    any::Any,
-    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     task::{Context, Poll},
 };
@@ -11,7 +9,7 @@ use pin_project_lite::pin_project;
 
 use super::answered::Answered;
 use crate::{
-    call::{Expiry, Response},
+    call::{Expiry, Response, catch},
     method::MethodDescriptor,
     status::{Result, Status},
 };
@@ -67,7 +65,7 @@ impl<F: Future<Output = Result<Answered>>> Guarded<F> {
                 method,
                 expiry,
                 handler,
-            } => match catch(method.path, || handler.poll(cx)) {
+            } => match catch(method.path, "handler", || handler.poll(cx)) {
                 Ok(Poll::Ready(output)) => Poll::Ready(output),
                 Ok(Poll::Pending) => expiry.poll(cx).map(|status| {
                     if method.oneway {
@@ -82,27 +80,5 @@ impl<F: Future<Output = Result<Answered>>> Guarded<F> {
                 .take()
                 .unwrap_or_else(|| Status::internal("a call was polled after its end")))),
         }
-    }
-}
-
-/// Calls `handler` and catches a panic. Asserting unwind safety is correct because the handler is not used again after a panic.
-///
-/// # Errors
-/// Returns `UNKNOWN` after a panic. The panic message is logged and not sent to the peer, because it may contain confidential data.
-pub(super) fn catch<T>(path: &str, handler: impl FnOnce() -> T) -> Result<T> {
-    catch_unwind(AssertUnwindSafe(handler)).map_err(|payload| {
-        let panic = panic_message(&*payload);
-        tracing::error!(path, panic, "the handler panicked");
-        Status::unknown("the handler panicked")
-    })
-}
-
-fn panic_message(payload: &(dyn Any + Send)) -> &str {
-    if let Some(message) = payload.downcast_ref::<&str>() {
-        message
-    } else if let Some(message) = payload.downcast_ref::<String>() {
-        message
-    } else {
-        "(no message)"
     }
 }

@@ -1,6 +1,7 @@
 //! The server side above the transports: generated servers, the shapes of calls, and the [`Router`], which combines services.
 
 mod answered;
+mod checked;
 mod guard;
 mod lookup;
 mod router;
@@ -8,9 +9,12 @@ mod service;
 mod shape;
 mod slot;
 mod start;
+mod subscription;
 
 #[doc(hidden)]
 pub use answered::Answered;
+#[cfg(feature = "grpc")]
+pub(crate) use checked::Checked;
 #[cfg(feature = "grpc-connect")]
 pub(crate) use router::DryRun;
 pub use router::Router;

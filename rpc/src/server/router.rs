@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, fmt, future::ready, pin::Pin, sync::Arc};
 
 use super::{
+    checked::Checked,
     lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
 use crate::{
-    call::{Codec, Method, Peer, Request, Response, Standing},
+    call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Direct, Dispatch, Layer, lowest},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
@@ -23,6 +24,8 @@ pub struct Router {
     layers: Vec<Arc<dyn ErasedLayer>>,
     /// The services inside their layers. `None` if there are no layers.
     layered: Option<Channel>,
+    /// The [`Shutdown`] of the server. Requests share this list, so that they allocate nothing.
+    extensions: Extensions,
 }
 
 impl Router {
@@ -43,7 +46,7 @@ impl Router {
         reason = "the method adds a service and is not an operator"
     )]
     pub fn add<S: Service<T>, T: Send + Sync + 'static>(self, server: Server<S, T>) -> Self {
-        self.add_dispatch(S::descriptor(), server)
+        self.add_channel(S::descriptor(), Channel::new(server))
     }
 
     /// Adds a service whose calls are answered by any [`Dispatch`], such as a channel to another server.
@@ -53,10 +56,15 @@ impl Router {
     #[must_use]
     #[track_caller]
     pub fn add_dispatch(
-        mut self,
+        self,
         descriptor: &'static ServiceDescriptor,
         dispatch: impl Dispatch,
     ) -> Self {
+        self.add_channel(descriptor, Channel::new(Checked(dispatch)))
+    }
+
+    #[track_caller]
+    fn add_channel(mut self, descriptor: &'static ServiceDescriptor, dispatch: Channel) -> Self {
         assert!(
             self.services.find(descriptor.name).is_none(),
             "the router has a service named {:?} already",
@@ -64,7 +72,7 @@ impl Router {
         );
         let entry = Entry {
             descriptor,
-            dispatch: Channel::new(dispatch),
+            dispatch,
         };
         let table = self.table();
         table.by_address.insert(address(descriptor), entry.clone());
@@ -76,13 +84,20 @@ impl Router {
     /// router receive these calls too.
     #[must_use]
     pub fn fallback(mut self, dispatch: impl Dispatch) -> Self {
-        self.services.fallback = Some(Channel::new(dispatch));
+        self.services.fallback = Some(Channel::new(Checked(dispatch)));
         self.rebuild()
     }
 
     #[cfg(any(feature = "iroh", feature = "grpc-connect"))]
     pub(crate) const fn has_fallback(&self) -> bool {
         self.services.fallback.is_some()
+    }
+
+    /// Passes the shutdown signal of a server to the handlers.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn with_shutdown(mut self, shutdown: Shutdown) -> Self {
+        self.extensions.insert(shutdown);
+        self
     }
 
     /// Removes the service with this descriptor, if the router has it.
@@ -134,12 +149,12 @@ impl Router {
 
     fn rebuild(mut self) -> Self {
         self.layered = None;
-        for layer in &self.layers {
+        for (at, layer) in self.layers.iter().enumerate() {
             let inner = self
                 .layered
                 .take()
                 .unwrap_or_else(|| Channel::new(self.services.clone()));
-            self.layered = Some(layer.layer_erased(inner));
+            self.layered = Some(layer.layer_erased(inner, at + 1 == self.layers.len()));
         }
         self
     }
@@ -148,6 +163,13 @@ impl Router {
 impl Router {
     /// Returns the channel for the request: the outermost layer, or the service if there are no layers.
     fn route(&self, request: &mut Request) -> Result<&Channel> {
+        if !self.extensions.is_empty() {
+            if request.extensions.is_empty() {
+                request.extensions = self.extensions.clone();
+            } else if let Some(shutdown) = self.extensions.get::<Shutdown>() {
+                request.set_extension(shutdown.clone());
+            }
+        }
         let Some(layered) = &self.layered else {
             return self.services.route(request);
         };
@@ -326,14 +348,19 @@ impl Dispatch for Services {
 
 /// Type-erased [`Layer`].
 trait ErasedLayer: Send + Sync {
-    fn layer_erased(&self, inner: Channel) -> Channel;
+    fn layer_erased(&self, inner: Channel, is_outermost: bool) -> Channel;
     fn standing_erased(&self, peer: &Peer) -> Option<Standing>;
     fn permits_erased(&self, peer: &Peer, path: &str) -> bool;
 }
 
 impl<L: Layer> ErasedLayer for L {
-    fn layer_erased(&self, inner: Channel) -> Channel {
-        Channel::new(self.layer(inner))
+    fn layer_erased(&self, inner: Channel, is_outermost: bool) -> Channel {
+        let layered = self.layer(inner);
+        if is_outermost {
+            Channel::new(Checked(layered))
+        } else {
+            Channel::new(layered)
+        }
     }
 
     fn standing_erased(&self, peer: &Peer) -> Option<Standing> {

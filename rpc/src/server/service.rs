@@ -15,7 +15,7 @@ use crate::{
     call::{Codec, Request, Response},
     dispatch::{BoxFuture, Direct, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor, Shape},
-    status::Result,
+    status::{Result, Status},
 };
 
 /// Connects a service to the implementations `T` of its trait. `#[iroh_service]` implements this trait for the marker type of the service.
@@ -43,7 +43,9 @@ pub trait Service<T>: Send + Sync + 'static {
         target: Arc<T>,
         call: Call<Answered>,
     ) -> impl Future<Output = Result<Answered>> + Send {
-        Self::serve(target, call.cast()).map_ok(Answered::Response)
+        Self::serve(target, call.cast())
+            .map_ok(Answered::Response)
+            .map_err(Status::of_handler)
     }
 }
 
@@ -104,6 +106,7 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
     fn handle(&self, mut request: Request) -> impl Future<Output = Result<Response>> + use<S, T> {
         let call = resolve(S::descriptor(), &request.method, request.codec).map(|method| {
             request.resolve_to(method);
+            request.executions.count();
             Call::new(request, method, Self::takes_context(method))
         });
         self.run(call)

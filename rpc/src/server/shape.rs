@@ -12,11 +12,11 @@ use std::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{answered::Answered, guard::catch};
+use super::{answered::Answered, subscription::Subscription};
 use crate::{
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
-        Method, Request, Response, Side, Streaming, check_metadata,
+        Method, Request, Response, Side, Streaming, catch, check_metadata,
     },
     dispatch::{BoxFuture, Exchange},
     metadata::Metadata,
@@ -309,7 +309,13 @@ impl<A: From<Answered> + 'static> Call<A> {
     {
         let stream = responses.map_err(|error| self.context.fail(error.into()))?;
         let metadata = self.context.headers(self.method)?;
+        let shutdown = match &self.context.0 {
+            _ if !stream.ends_at_shutdown() => None,
+            Some(context) => context.extension(),
+            None => self.extensions.get(),
+        };
         let body = Body::stream(Responses {
+            subscription: shutdown.map(Subscription::new),
             stream: Encoded::new(
                 stream,
                 Coding::of_responses(self.method),
@@ -343,6 +349,7 @@ struct Responses<R: 'static, E> {
     stream: Encoded<R, E>,
     method: &'static MethodDescriptor,
     expiry: Result<Expiry>,
+    subscription: Option<Subscription>,
     context: HandlerContext,
     /// Taken from the context when the stream has ended successfully.
     trailers: Metadata,
@@ -355,14 +362,15 @@ impl<R, E> Unpin for Responses<R, E> {}
 impl<R: Send + 'static, E: CallError> BodyStream for Responses<R, E> {
     fn poll_message(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes>>> {
         self.get_mut().poll(cx, |stream, path, cx| {
-            catch(path, || stream.poll_message(cx))
+            catch(path, "handler", || stream.poll_message(cx))
                 .unwrap_or_else(|panicked| Poll::Ready(Some(Err(panicked))))
         })
     }
 
     fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
         self.get_mut().poll(cx, |stream, path, cx| {
-            catch(path, || stream.poll_batch(cx)).unwrap_or_else(|panicked| stream.fail(panicked))
+            catch(path, "handler", || stream.poll_batch(cx))
+                .unwrap_or_else(|panicked| stream.fail(panicked))
         })
     }
 
@@ -381,12 +389,18 @@ impl<R: Send + 'static, E: CallError> Responses<R, E> {
             &mut TaskContext<'_>,
         ) -> Poll<Option<Result<T>>>,
     ) -> Poll<Option<Result<T>>> {
+        let poll = |cx: &mut TaskContext<'_>| match &mut self.subscription {
+            Some(subscription) => {
+                subscription.poll(cx, |cx| poll(&mut self.stream, self.method.path, cx))
+            }
+            None => poll(&mut self.stream, self.method.path, cx),
+        };
         let end = match &mut self.expiry {
             Err(status) => Err(status.clone()),
             // The timer is checked before the stream: a stream that is always ready would otherwise never reach `expiry.poll`.
             Ok(expiry) => match expiry.check() {
                 Some(status) => Err(status),
-                None => match poll(&mut self.stream, self.method.path, cx) {
+                None => match poll(cx) {
                     Poll::Ready(Some(Ok(messages))) => return Poll::Ready(Some(Ok(messages))),
                     Poll::Ready(Some(Err(status))) => Err(status),
                     Poll::Ready(None) => self.context.trailers(self.method),

@@ -26,6 +26,9 @@ use crate::{
 /// | `http://host:port`, `unix:path` | gRPC | `grpc` |
 /// | `https://host:port` | gRPC with TLS, which trusts the root certificates of the system | `grpc-tls` |
 ///
+/// After the server has closed a working connection, calls wait up to three seconds for its restart.
+/// [`Channel::close`] ends the channel without losing one-way calls.
+///
 /// Each call of this function opens sockets of its own. Connect once, and clone the channel for all clients of the same server.
 ///
 /// # Errors
@@ -72,7 +75,7 @@ pub struct Connecting<T = Channel> {
 #[derive(Clone, Debug)]
 pub(super) struct LocalServer {
     pub(super) id: EndpointId,
-    pub(super) memory: Channel,
+    pub(super) memory: crate::transport::Memory<Channel>,
     pub(super) pool: Pool<IrohConnector>,
 }
 
@@ -159,7 +162,9 @@ impl<T> Connecting<T> {
     #[cfg(feature = "iroh")]
     async fn over_iroh(&self, peer: IrohPeer) -> Result<Channel> {
         match (&self.server, &self.identity, &self.reach) {
-            (Some(server), Identity::New, _) if server.id == peer.id() => Ok(server.memory.clone()),
+            (Some(server), Identity::New, _) if server.id == peer.id() => {
+                Ok(Channel::new(server.memory.clone()))
+            }
             (Some(server), Identity::New, None) => self.pooled(&server.pool, peer).await,
             (Some(_), ..) => Err(Status::invalid_argument(
                 "a server calls with its own key and relays; use `blixard_rpc::connect` to set others",
@@ -167,8 +172,11 @@ impl<T> Connecting<T> {
             (None, identity, reach) => {
                 let reach = reach.clone().unwrap_or_else(|| Reach::of(peer.address()));
                 let endpoint = bind(identity.key()?, &reach, Sockets::Port(0)).await?;
-                self.pooled(&Pool::new(IrohConnector::with_handle(endpoint)), peer)
-                    .await
+                self.pooled(
+                    &Pool::waiting_for_restarts(IrohConnector::with_handle(endpoint)),
+                    peer,
+                )
+                .await
             }
         }
     }
@@ -182,7 +190,8 @@ impl<T> Connecting<T> {
             None if peer.is_tls() => connector.tls(ClientTls::system_roots()?),
             None => connector,
         };
-        self.pooled(&Pool::new(connector), peer).await
+        self.pooled(&Pool::waiting_for_restarts(connector), peer)
+            .await
     }
 
     #[cfg(any(feature = "iroh", feature = "grpc"))]

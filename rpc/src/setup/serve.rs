@@ -196,8 +196,12 @@ impl Serve {
             endpoint: Endpoint::clone(&endpoint),
             local: LocalServer {
                 id: endpoint.id(),
-                memory: in_memory(self.router, endpoint.id(), stop.clone()),
-                pool: Pool::new(IrohConnector::with_handle(endpoint.clone())),
+                memory: in_memory(
+                    self.router.with_shutdown(iroh.server().shutdown_signal()),
+                    endpoint.id(),
+                    stop.clone(),
+                ),
+                pool: Pool::waiting_for_restarts(IrohConnector::with_handle(endpoint.clone())),
             },
             #[cfg(feature = "grpc")]
             grpc_addr,
@@ -324,7 +328,7 @@ impl Serving {
 }
 
 /// Returns the channel from a server to itself.
-fn in_memory(router: Router, id: EndpointId, stop: CancellationToken) -> Channel {
+fn in_memory(router: Router, id: EndpointId, stop: CancellationToken) -> Memory<Channel> {
     let as_peer = from_fn(move |mut request: Request, next: Next| {
         let has_stopped = stop.is_cancelled();
         request.peer = Peer::Key(*id.as_bytes());
@@ -335,7 +339,7 @@ fn in_memory(router: Router, id: EndpointId, stop: CancellationToken) -> Channel
             next.run(request).await
         }
     });
-    Channel::new(Memory::new(as_peer.layer(router)))
+    Memory::new(Channel::new(as_peer.layer(router)))
 }
 
 /// Returns the address for a text such as `localhost:4919`. Prefers IPv4, which more clients have.

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use crate::{
     call::{Body, BodyStream, Codec, Request, Response},
-    dispatch::{Dispatch, Layer},
+    dispatch::{BoxFuture, Dispatch, Layer},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
     random::SplitMix64,
@@ -233,6 +233,10 @@ impl<D: Dispatch> Dispatch for Faulty<D> {
         let mut response = response?;
         response.body = cut(response.body, faults.status("was cut"));
         Ok(response)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        self.inner.close_channel()
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

@@ -10,8 +10,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{runtime::Handle, sync::Semaphore};
 
+use super::oneway::Oneway;
 use crate::{
     call::{Body, BodyStream, Codec, Peer, Request, Response},
     dispatch::{BoxFuture, Dispatch},
@@ -31,7 +31,7 @@ use crate::{
 pub struct Memory<D> {
     inner: Arc<D>,
     codec: Codec,
-    oneway: Arc<Semaphore>,
+    oneway: Oneway,
 }
 
 impl<D: Dispatch> Memory<D> {
@@ -40,7 +40,7 @@ impl<D: Dispatch> Memory<D> {
         Self {
             inner: Arc::new(inner),
             codec: Codec::Postcard,
-            oneway: Arc::new(Semaphore::new(MAX_ONEWAY_IN_FLIGHT)),
+            oneway: Oneway::default(),
         }
     }
 
@@ -81,26 +81,9 @@ impl<D: Dispatch> Memory<D> {
 
     /// Runs a one-way call in a task of its own, or in the task of the caller if there is no runtime.
     async fn dispatch_oneway(&self, request: Request) -> Result<Response> {
-        let permit = Arc::clone(&self.oneway).try_acquire_owned().map_err(|_| {
-            Status::resource_exhausted(format!(
-                "{}: {MAX_ONEWAY_IN_FLIGHT} one-way calls are running already",
-                request.method.path()
-            ))
-            .with_not_accepted()
-        })?;
         let inner = Arc::clone(&self.inner);
-        let call = async move {
-            let path = request.method.clone();
-            if let Err(status) = inner.dispatch(request).await {
-                tracing::debug!(path = path.path(), %status, "a one-way call failed");
-            }
-            drop(permit);
-        };
-        match Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn(call)),
-            Err(_) => call.await,
-        }
-        Ok(Response::new(Body::one(Bytes::new())))
+        let call = |request| async move { inner.dispatch(request).await };
+        self.oneway.run(request, call).await
     }
 }
 
@@ -142,7 +125,7 @@ impl<D> Clone for Memory<D> {
         Self {
             inner: Arc::clone(&self.inner),
             codec: self.codec,
-            oneway: Arc::clone(&self.oneway),
+            oneway: self.oneway.clone(),
         }
     }
 }
@@ -293,6 +276,3 @@ impl BodyStream for Responses {
 fn lock(state: &Mutex<RequestState>) -> MutexGuard<'_, RequestState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
-
-/// Maximum number of concurrent one-way calls. Further calls are rejected, and the client counts them.
-pub(super) const MAX_ONEWAY_IN_FLIGHT: usize = 1024;

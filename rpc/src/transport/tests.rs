@@ -11,7 +11,10 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout};
 
-use super::memory::{MAX_ONEWAY_IN_FLIGHT, Memory, cancellable};
+use super::{
+    memory::{Memory, cancellable},
+    oneway::MAX_ONEWAY_IN_FLIGHT,
+};
 use crate::{
     CallOptions, Channel, Code, Dispatch, Priority, ResponseMetadata, Result, Status, Streaming,
     call::{Body, BodyStream, Codec, Request, Response},
@@ -411,20 +414,45 @@ async fn a_call_in_the_wrong_codec_is_encoded_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oneway_calls_are_done_when_queued_and_dropped_when_there_are_too_many() {
+async fn oneway_calls_are_done_when_queued_and_wait_when_there_are_too_many() {
     let (client, echo) = in_memory();
-    let before = crate::observe::oneway_dropped_total();
-    for i in 0..=MAX_ONEWAY_IN_FLIGHT {
+    for i in 0..MAX_ONEWAY_IN_FLIGHT {
         client.oneway(method(NOTE), Text(i.to_string())).await;
     }
     assert!(echo.notes.lock().unwrap().is_empty());
-    assert!(crate::observe::oneway_dropped_total() > before);
-    while echo.notes.lock().unwrap().len() < MAX_ONEWAY_IN_FLIGHT {
-        tokio::task::yield_now().await;
-    }
     client.oneway(method(NOTE), Text::from("again")).await;
-    tokio::task::yield_now().await;
-    assert_eq!(echo.notes.lock().unwrap().last().unwrap(), "again");
+    client.flush().await.unwrap();
+    assert_eq!(
+        echo.notes.lock().unwrap()[MAX_ONEWAY_IN_FLIGHT..],
+        ["again"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn oneway_calls_are_dropped_while_no_handler_ends() {
+    let (client, echo) = in_memory();
+    let (before, began) = (
+        crate::observe::oneway_dropped_total(),
+        tokio::time::Instant::now(),
+    );
+    let limited = client.with(Duration::from_secs(60));
+    for _ in 0..MAX_ONEWAY_IN_FLIGHT + 3 {
+        limited.oneway(method(NOTE), Text::from("hang")).await;
+    }
+    assert_eq!(
+        began.elapsed(),
+        Duration::from_secs(5),
+        "only one call waits"
+    );
+    assert!(crate::observe::oneway_dropped_total() >= before + 3);
+    let status = client.flush().await.unwrap_err();
+    assert!(
+        status.message().starts_with("1027 one-way calls failed"),
+        "{status}"
+    );
+    client.oneway(method(NOTE), Text::from("again")).await;
+    client.flush().await.unwrap();
+    assert_eq!(*echo.notes.lock().unwrap(), ["again"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,8 @@
 //!   optional uint64 timeout_us = 2; repeated Entry metadata = 3; uint32 priority = 4;
 //! }
 //! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; }   // Response and StreamEnd
-//! message StatusHead   { uint32 code = 1; string message = 2; repeated Entry metadata = 3; repeated Detail details = 4; bool not_accepted = 5; }
+//! message StatusHead   { uint32 code = 1; string message = 2; repeated Entry metadata = 3; repeated Detail details = 4; bool not_accepted = 5;
+//!                        optional bytes grpc_details = 6; }
 //! message Entry        { string key = 1; bytes value = 2; }
 //! message Detail       { string type_url = 1; bytes value = 2; }
 //! ```
@@ -237,6 +238,17 @@ impl StatusHead {
         if !status.was_accepted() {
             put_varint(out, 5, 1);
         }
+        if let Some(raw) = status.raw_details() {
+            if raw.len() <= room_bytes {
+                put_bytes(out, 6, raw);
+            } else {
+                tracing::warn!(
+                    code = %status.code(),
+                    limit_bytes = MAX_STATUS_DETAILS_BYTES,
+                    "forwarded details of a status were left out: they exceed MAX_STATUS_DETAILS_BYTES"
+                );
+            }
+        }
     }
 
     /// Decodes a status. A message above its limit is truncated, and details above their limit are left out.
@@ -246,7 +258,7 @@ impl StatusHead {
     pub fn decode(mut bytes: &[u8]) -> Result<Status, WireError> {
         let (mut code, mut message, mut not_accepted) = (0, "", false);
         let mut metadata = Metadata::new();
-        let mut details = Vec::new();
+        let (mut details, mut raw_details) = (Vec::new(), None);
         let mut room_bytes = MAX_STATUS_DETAILS_BYTES;
         let mut limits = ENTRY_LIMITS;
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
@@ -265,6 +277,7 @@ impl StatusHead {
                     }
                 }
                 (5, Value::Varint(value)) => not_accepted = value != 0,
+                (6, Value::Bytes(raw)) => raw_details = Some(raw),
                 _ => {}
             }
         }
@@ -276,6 +289,8 @@ impl StatusHead {
         for detail in details {
             status = status.with_detail(detail);
         }
+        let raw_details = raw_details.filter(|raw| raw.len() <= room_bytes);
+        let status = status.with_raw_details(raw_details.map(Bytes::copy_from_slice));
         Ok(if not_accepted {
             status.with_not_accepted()
         } else {

@@ -65,13 +65,13 @@ impl Health for HealthReports {
             service: request.service,
             last: None,
         };
-        Ok(Streaming::new(stream::unfold(
-            watching,
-            |mut watching| async {
+        Ok(
+            Streaming::new(stream::unfold(watching, |mut watching| async {
                 let status = watching.next().await?;
                 Some((Ok(HealthCheckResponse { status }), watching))
-            },
-        )))
+            }))
+            .until_shutdown(),
+        )
     }
 }
 

@@ -67,7 +67,7 @@ impl ImageHost {
             Ok(Some((next, listener)))
         });
         let first = stream::iter([Ok(first)]);
-        Ok(Streaming::new(futures_util::StreamExt::chain(first, rest)))
+        Ok(Streaming::new(futures_util::StreamExt::chain(first, rest)).until_shutdown())
     }
 
     async fn parts(

@@ -109,13 +109,13 @@ impl NodeStatus for StatusReports {
             last: None,
             over: false,
         };
-        Ok(Streaming::new(stream::unfold(
-            watching,
-            |mut watching| async {
+        Ok(
+            Streaming::new(stream::unfold(watching, |mut watching| async {
                 let item = watching.next().await?;
                 Some((item, watching))
-            },
-        )))
+            }))
+            .until_shutdown(),
+        )
     }
 }
 

@@ -19,8 +19,15 @@ pub(super) fn client(service: &Service) -> TokenStream {
         .enumerate()
         .map(|(position, method)| call(service, method, position));
     let connect = connect(service).map(|_| quote!(, connect));
+    // Where the trait is not imported, a call of such a method would silently reach the base instead.
+    let is_in_base = |it: &Method| it.signature.ident == "flush" || it.signature.ident == "close";
+    let base = service
+        .methods
+        .iter()
+        .any(is_in_base)
+        .then(|| quote!(; without_base));
     quote! {
-        ::blixard_rpc::__client!(#vis #client #connect);
+        ::blixard_rpc::__client!(#vis #client #connect #base);
         impl<__C: __rpc::Dispatch + __rpc::Clone> #ident for #client<__C> {
             #(#methods)*
         }

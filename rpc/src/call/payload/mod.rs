@@ -2,6 +2,7 @@
 
 mod batch;
 mod body;
+mod channel;
 mod compression;
 mod decoded;
 mod encode;
@@ -10,6 +11,7 @@ mod streaming;
 
 pub use batch::Batch;
 pub use body::{Body, BodyStream};
+pub use channel::Sender;
 pub(crate) use compression::Compression;
 #[cfg(feature = "grpc")]
 pub(crate) use compression::Wish;
@@ -17,4 +19,4 @@ pub(crate) use compression::Wish;
 pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata};
 pub(crate) use encoded::Encoded;
-pub use streaming::{Sender, Streaming};
+pub use streaming::Streaming;

@@ -8,9 +8,13 @@ use std::{
 };
 
 use futures_core::Stream;
-use tokio::sync::mpsc;
 
-use super::{Body, decoded::Decoded, encode::Decode};
+use super::{
+    Body,
+    channel::{Sender, channel, status_or_unwind},
+    decoded::Decoded,
+    encode::Decode,
+};
 use crate::{
     codec::Codec,
     metadata::Metadata,
@@ -20,11 +24,14 @@ use crate::{
 /// A stream of typed messages, used both as an argument and as a result of methods.
 ///
 /// Create a stream from any [`Stream`] with [`Streaming::new`], from values with [`Streaming::from_iter`], or from another task with
-/// [`Streaming::channel`]. A stream needs one allocation, and none per item.
+/// [`Streaming::spawn`]. A stream needs one allocation, and none per item.
 ///
 /// # Cancel safety
 /// Dropping the future of [`next`](Self::next) loses no item. Dropping the stream cancels its call.
-pub struct Streaming<T, E = Status>(Source<T, E>);
+pub struct Streaming<T, E = Status> {
+    source: Source<T, E>,
+    ends_at_shutdown: bool,
+}
 
 enum Source<T, E> {
     Boxed(Pin<Box<dyn Stream<Item = Result<T, E>> + Send>>),
@@ -36,7 +43,7 @@ enum Source<T, E> {
 impl<T: Send + 'static, E: Send + 'static> Streaming<T, E> {
     /// Creates a stream from any stream of results. The first error ends the call with that error.
     pub fn new(stream: impl Stream<Item = Result<T, E>> + Send + 'static) -> Self {
-        Self(Source::Boxed(Box::pin(stream)))
+        Self::of(Source::Boxed(Box::pin(stream)))
     }
 
     /// Creates a stream from existing values.
@@ -49,7 +56,7 @@ impl<T: Send + 'static, E: Send + 'static> Streaming<T, E> {
         I: IntoIterator<Item = T>,
         I::IntoIter: Send + 'static,
     {
-        Self(Source::Iter(Box::new(items.into_iter())))
+        Self::of(Source::Iter(Box::new(items.into_iter())))
     }
 
     /// Creates a stream without items.
@@ -60,18 +67,99 @@ impl<T: Send + 'static, E: Send + 'static> Streaming<T, E> {
 
     /// Creates a stream that another task feeds through the returned [`Sender`]. At most `capacity` items are buffered.
     ///
-    /// The stream ends when the sender is dropped. If the stream is dropped, the sender's methods return an error.
+    /// Dropping the sender completes the stream, also if its task was aborted or has returned early.
+    /// Prefer [`spawn`](Self::spawn) or [`strict_channel`](Self::strict_channel), which report these
+    /// cases. A sender that is dropped by a panic ends the stream with `UNKNOWN`.
+    ///
+    /// # Panics
+    /// Panics if `capacity` is zero. If `E` is not [`Status`] and the stream is read directly instead
+    /// of being sent in a call, a panic of the producer continues in the reader.
+    #[must_use]
+    pub fn channel(capacity: usize) -> (Sender<T, E>, Self) {
+        let (sender, stream) = channel(capacity, false, status_or_unwind);
+        (sender, Self::new(stream))
+    }
+}
+
+impl<T: Send + 'static, E: From<Status> + Send + 'static> Streaming<T, E> {
+    /// Creates a stream that `producer` feeds in a new task. At most `capacity` items are buffered.
+    ///
+    /// The stream is complete only if the producer returns `Ok`. Otherwise it ends with the error of
+    /// the producer, or with `UNKNOWN` after a panic. Dropping the stream cancels the producer.
+    ///
+    /// # Panics
+    /// Panics if `capacity` is zero, or if called outside of a tokio runtime.
+    ///
+    /// # Examples
+    /// ```
+    /// # use blixard_rpc::Streaming;
+    /// fn sizes(paths: Vec<String>) -> Streaming<u64> {
+    ///     Streaming::spawn(16, |sender| async move {
+    ///         for path in paths {
+    ///             sender.send(std::fs::metadata(path)?.len()).await?;
+    ///         }
+    ///         Ok(())
+    ///     })
+    /// }
+    /// ```
+    #[must_use]
+    pub fn spawn<F>(capacity: usize, producer: impl FnOnce(Sender<T, E>) -> F) -> Self
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+    {
+        let (sender, stream) = Self::strict_channel(capacity);
+        let producer = producer(sender.lend());
+        tokio::spawn(async move {
+            let result = tokio::select! {
+                result = producer => result,
+                () = sender.closed() => return,
+            };
+            match result {
+                Ok(()) => sender.finish(),
+                Err(error) => drop(sender.fail(error).await),
+            }
+        });
+        stream
+    }
+
+    /// Creates a stream that is complete only after [`Sender::finish`], for producers that have a task
+    /// already. At most `capacity` items are buffered.
+    ///
+    /// If the sender is dropped instead, the stream ends with `UNKNOWN`. This happens when its task is
+    /// aborted, panics, or returns early with `?`.
     ///
     /// # Panics
     /// Panics if `capacity` is zero.
     #[must_use]
-    pub fn channel(capacity: usize) -> (Sender<T, E>, Self) {
-        let (sender, receiver) = mpsc::channel(capacity);
-        (Sender(sender), Self::new(Receiver(receiver)))
+    pub fn strict_channel(capacity: usize) -> (Sender<T, E>, Self) {
+        let (sender, stream) = channel(capacity, true, E::from);
+        (sender, Self::new(stream))
     }
 }
 
 impl<T, E> Streaming<T, E> {
+    const fn of(source: Source<T, E>) -> Self {
+        Self {
+            source,
+            ends_at_shutdown: false,
+        }
+    }
+
+    /// Ends the responses with `UNAVAILABLE` when the server begins to shut down. Use it for
+    /// subscriptions, which would otherwise delay a restart by the whole grace period.
+    ///
+    /// Call this method last, on the stream that the handler returns. It has no effect on requests, or
+    /// on a stream that is wrapped in another stream.
+    #[must_use]
+    pub fn until_shutdown(mut self) -> Self {
+        self.ends_at_shutdown = true;
+        self
+    }
+
+    pub(crate) const fn ends_at_shutdown(&self) -> bool {
+        self.ends_at_shutdown
+    }
+
     /// Returns the next item, or `None` if the stream has ended successfully.
     pub async fn next(&mut self) -> Option<Result<T, E>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
@@ -92,7 +180,7 @@ impl<T, E> Streaming<T, E> {
     /// Takes the trailing metadata of the call. The metadata is empty before the stream has ended, and for streams that do not come from a
     /// call.
     pub fn take_trailers(&mut self) -> Metadata {
-        match &mut self.0 {
+        match &mut self.source {
             Source::Wire(items, _) => items.take_trailers(),
             Source::Boxed(_) | Source::Iter(_) => Metadata::new(),
         }
@@ -107,7 +195,7 @@ impl<T, E> Streaming<T, E> {
         cx: &mut Context<'_>,
         read: impl FnOnce(&T),
     ) -> Poll<Option<Result<(), E>>> {
-        if let Source::Iter(items) = &mut self.0 {
+        if let Source::Iter(items) = &mut self.source {
             return Poll::Ready(items.next().as_ref().map(read).map(Ok));
         }
         let polled = Pin::new(self).poll_next(cx);
@@ -129,7 +217,7 @@ impl<T, E> Streaming<T, E> {
         E: From<Status>,
     {
         let items = Decoded::new(body, codec, limit_bytes, path, decode);
-        Self(Source::Wire(items, E::from))
+        Self::of(Source::Wire(items, Status::returned))
     }
 }
 
@@ -138,7 +226,7 @@ impl<T, E> Stream for Streaming<T, E> {
 
     #[inline]
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match &mut self.get_mut().0 {
+        match &mut self.get_mut().source {
             Source::Boxed(stream) => stream.as_mut().poll_next(cx),
             Source::Iter(items) => Poll::Ready(items.next().map(Ok)),
             Source::Wire(items, error) => items.poll_next(cx, *error),
@@ -151,57 +239,5 @@ impl<T, E> Unpin for Streaming<T, E> {}
 impl<T, E> fmt::Debug for Streaming<T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Streaming").finish_non_exhaustive()
-    }
-}
-
-/// Feeds a [`Streaming`] from another task. Dropping the sender ends the stream.
-pub struct Sender<T, E = Status>(mpsc::Sender<Result<T, E>>);
-
-impl<T, E> Sender<T, E> {
-    /// Sends one item. Waits while the buffer is full.
-    ///
-    /// # Errors
-    /// Returns `CANCELLED` if the stream was dropped. The caller should stop producing items.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the item was not sent.
-    pub async fn send(&self, item: T) -> Result<()> {
-        self.push(Ok(item)).await
-    }
-
-    /// Ends the stream with an error.
-    ///
-    /// # Errors
-    /// Returns `CANCELLED` if the stream was dropped.
-    pub async fn fail(self, error: E) -> Result<()> {
-        self.push(Err(error)).await
-    }
-
-    /// Completes when the stream is dropped.
-    pub async fn closed(&self) {
-        self.0.closed().await;
-    }
-
-    async fn push(&self, item: Result<T, E>) -> Result<()> {
-        self.0
-            .send(item)
-            .await
-            .map_err(|_| Status::cancelled("the stream is no longer read"))
-    }
-}
-
-impl<T, E> fmt::Debug for Sender<T, E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sender").finish_non_exhaustive()
-    }
-}
-
-struct Receiver<T, E>(mpsc::Receiver<Result<T, E>>);
-
-impl<T, E> Stream for Receiver<T, E> {
-    type Item = Result<T, E>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_recv(cx)
     }
 }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use futures_util::TryFutureExt as _;
 use tokio::time::Instant;
 
 use super::{
@@ -17,7 +18,7 @@ use super::{
     connection::Connection,
     ids::Ids,
     lane::Lane,
-    permit::{Permit, limit_status},
+    permit::{OwnedPermit, Permit, limit_status},
     state::{LaneOutbox, State},
     stream,
 };
@@ -37,12 +38,24 @@ use crate::{
 
 impl<L: Link> Dispatch for Connection<L> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        let refused = request.executions.send();
         Call {
             connection: self,
             request: Some(request),
             phase: Phase::Ready,
             permit: None,
         }
+        .inspect_err(refused)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async {
+            if !self.state().is_busy() && self.close_status().is_none() {
+                self.close();
+                self.link().close_sent().await;
+            }
+            Ok(())
+        })
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
@@ -167,11 +180,13 @@ impl<'a, L: Link> Call<'a, L> {
         }
         let is_small = fits_lane(request);
         if self.permit.is_none() {
-            self.permit = Permit::try_acquire(state, request.priority, is_small);
+            // One-way calls count as streams, so that slow handlers leave the reserve to other calls.
+            let may_use_reserve = is_small && !request.is_oneway();
+            self.permit = Permit::try_acquire(state, request.priority, may_use_reserve);
             if self.permit.is_none() {
                 let (method, deadline) = (request.method.clone(), request.deadline);
                 self.phase = blocked(&request.recall, async move {
-                    let permit = before(deadline, Permit::acquire(state, is_small)).await;
+                    let permit = before(deadline, Permit::acquire(state, may_use_reserve)).await;
                     permit
                         .unwrap_or_else(|| Err(limit_status(state, &method)))
                         .map(Some)
@@ -199,24 +214,35 @@ impl<'a, L: Link> Call<'a, L> {
         };
         let (codec, is_oneway) = (request.codec, request.is_oneway());
         let lane = self.connection.lane(request.priority);
-        let caller = (!is_oneway).then(|| cx.waker().clone());
+        let caller = cx.waker().clone();
         let queued = lane.outbox.try_put(|out, calls| {
             // `State::fail_calls` and the end of a retired lane rely on these checks under the lock.
             if state.close_status().is_some() || lane.outbox.is_retired() {
                 return Err(NotQueued::Closed);
             }
-            let (is_alone, id, wake_alone) = match caller {
-                Some(caller) => (calls.expects_single(), calls.begin(caller), Wake::Never),
-                None => (calls.len() == 0, calls.oneway_id(), Wake::Now),
+            let (is_alone, id) = (calls.expects_single(), calls.begin(caller));
+            put_request(state, request, id, out);
+            let wake = match (is_alone, is_oneway) {
+                (true, false) => Wake::Never,
+                (true, true) => Wake::Now,
+                (false, _) => Wake::Last,
             };
-            put_request(state, request, id, is_oneway, out);
-            let wake = if is_alone { wake_alone } else { Wake::Last };
             Ok((wake, (id, is_alone)))
         });
         match queued {
-            Ok(_) if is_oneway => {
+            Ok((id, _)) if is_oneway => {
+                let call = LaneCall {
+                    listens: false,
+                    lane: Cow::Owned(lane.into_owned()),
+                    id,
+                    is_open: true,
+                    is_new: false,
+                };
+                let permit = self.permit.take().map(Permit::into_owned);
+                let answer = answer_of(self.connection.clone(), call, codec, permit);
+                let response = self.connection.detach(request, answer);
                 self.request = None;
-                return Ok(Some(Response::new(Body::empty())));
+                return Ok(Some(response));
             }
             Ok((id, is_alone)) => {
                 let mut call = LaneCall {
@@ -242,6 +268,22 @@ impl<'a, L: Link> Call<'a, L> {
         }
         Ok(None)
     }
+}
+
+/// Waits for the answer to a one-way call that is queued on a lane.
+async fn answer_of<L: Link>(
+    connection: Connection<L>,
+    call: LaneCall<'static, L>,
+    codec: Codec,
+    _permit: Option<OwnedPermit<L>>,
+) -> Result<Response> {
+    Call {
+        connection: &connection,
+        request: None,
+        phase: Phase::OnLane(call, codec),
+        permit: None,
+    }
+    .await
 }
 
 /// Call in the table of a lane that waits for its answer. Dropping it before the answer arrives cancels the call.
@@ -378,19 +420,13 @@ fn decode_response(payload: &[u8]) -> Result<Response, WireError> {
 }
 
 /// Appends the Request frame of a call on a lane.
-fn put_request<L: Link>(
-    state: &State<L>,
-    request: &Request,
-    id: RequestId,
-    is_oneway: bool,
-    out: &mut BytesMut,
-) {
+fn put_request<L: Link>(state: &State<L>, request: &Request, id: RequestId, out: &mut BytesMut) {
     let message = request.body.as_one().map_or(&[][..], Bytes::as_ref);
     put_frame(
         out,
         FrameType::Request,
         Some(request.codec),
-        is_oneway,
+        false,
         id,
         |out| wire::put_call(out, |out| state.put_request_head(request, out), message),
     );

@@ -51,8 +51,6 @@ pub(crate) struct Calls<R> {
     was_concurrent: bool,
     slots: Vec<Slot<R>>,
     ids: Ids,
-    /// Number of one-way calls so far.
-    oneway: u64,
 }
 
 const NO_SLOT: u32 = u32::MAX;
@@ -81,7 +79,6 @@ impl<R> Calls<R> {
             was_concurrent: false,
             slots: Vec::new(),
             ids,
-            oneway: 0,
         }
     }
 
@@ -94,12 +91,6 @@ impl<R> Calls<R> {
     /// whose calls should share a packet.
     pub(super) const fn expects_single(&self) -> bool {
         self.used == 0 && !self.was_concurrent
-    }
-
-    /// Returns a request id for a call that expects no answer. Such a call needs no slot.
-    pub(super) fn oneway_id(&mut self) -> RequestId {
-        self.oneway += 1;
-        self.ids.without_slot(self.oneway)
     }
 
     /// Adds a call and returns its request id.
@@ -252,9 +243,9 @@ mod tests {
     fn only_the_complete_id_finds_a_call() {
         let source = IdSource::new();
         let [mut calls, mut others] = [(); 2].map(|()| Calls::new(source.for_lane()));
-        let (id, oneway) = (begin(&mut calls), calls.oneway_id());
+        let (id, of_stream) = (begin(&mut calls), calls.ids.without_slot(1));
         assert!(calls.is_waiting(id));
-        assert!(!calls.is_waiting(oneway));
+        assert!(!calls.is_waiting(of_stream));
         assert!(!calls.is_waiting(begin(&mut others)), "of another lane");
         for byte in 0..16 {
             let mut changed = id;

@@ -10,6 +10,7 @@ use super::{
     state::{ReadingTask, State},
 };
 use crate::{
+    call::{Body, Detached, Request, Response},
     link::io::{CloseCode, Link},
     method::Priority,
     status::{Result, Status},
@@ -141,6 +142,22 @@ impl<L: Link> Connection<L> {
     /// Returns the state that the calls and tasks of the connection share.
     pub(super) fn state(&self) -> &Arc<State<L>> {
         &self.0.state
+    }
+
+    /// Completes a one-way call in a task, and returns the response for its caller.
+    ///
+    /// The call is sent without the one-way flag. Only the answer tells whether the server has refused
+    /// the call, and when the connection can be closed without aborting the handler.
+    pub(super) fn detach(
+        &self,
+        request: &Request,
+        call: impl Future<Output = Result<Response>> + Send + 'static,
+    ) -> Response {
+        self.0
+            .lanes
+            .runtime
+            .spawn(Detached::of(request).complete(call));
+        Response::new(Body::empty())
     }
 
     /// Returns the lane for a call of this priority.

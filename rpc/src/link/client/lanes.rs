@@ -23,7 +23,7 @@ use crate::{
 pub(super) struct Lanes<L: Link> {
     pub(super) state: Arc<State<L>>,
     /// Runtime on which the connection was opened. The tasks of lanes run there, regardless of the runtime of a caller.
-    runtime: runtime::Handle,
+    pub(super) runtime: runtime::Handle,
     by_priority: [PriorityLanes<L>; Priority::ALL.len()],
     /// Number of lanes over which the calls of one priority are spread. Never zero.
     spread: AtomicUsize,

@@ -1,5 +1,7 @@
 //! Calls on their own stream: calls that stream messages, and calls with a large request.
 
+use std::mem;
+
 use bytes::Bytes;
 use tokio::task::AbortHandle;
 
@@ -7,7 +9,7 @@ use super::{connection::Connection, permit::OwnedPermit};
 use crate::{
     call::{Body, Codec, Request, Response, unless_recalled},
     link::{
-        io::{Link, SendHalf, StreamCode},
+        io::{Broken, Link, SendHalf, StreamCode},
         limits::check_size,
         stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority, wire_status},
     },
@@ -21,7 +23,7 @@ use crate::{
 /// The messages of the request are sent by a task of their own, so that they flow while the caller does not read the response.
 pub(super) async fn call<L: Link>(
     connection: Connection<L>,
-    request: Request,
+    mut request: Request,
     permit: Option<OwnedPermit<L>>,
 ) -> Result<Response> {
     let state = connection.state();
@@ -37,18 +39,33 @@ pub(super) async fn call<L: Link>(
         request.codec,
         state.budget.clone(),
     );
-    let oneway = request.is_oneway();
-    writer.put(FrameType::Request, Some(request.codec), oneway, |out| {
+
+    writer.put(FrameType::Request, Some(request.codec), false, |out| {
         state.put_request_head(&request, out);
     });
-    let mut reader = FrameReader::new(recv, state.budget.clone());
-    if oneway {
-        write_request(&mut writer, request.body)
-            .await
-            .map_err(|error| write_status(&connection, error))?;
-        return Ok(Response::new(Body::empty()));
+    let (reader, codec) = (FrameReader::new(recv, state.budget.clone()), request.codec);
+    let body = mem::replace(&mut request.body, Body::empty());
+    if request.is_oneway() {
+        // The caller writes the request, so that large requests do not pile up.
+        match write_request(&mut writer, body).await {
+            // If the server has stopped reading, its answer contains the reason.
+            Ok(()) | Err(WriteError::Broken(Broken::Stream(_))) => {}
+            Err(error) => return Err(write_status(&connection, error)),
+        }
+        let answer = answer(connection.clone(), reader, codec, permit);
+        return Ok(connection.detach(&request, answer));
     }
-    let (codec, sender) = (request.codec, RequestSender::spawn(writer, request.body));
+    let sender = RequestSender::spawn(writer, body);
+    answer(connection, reader, codec, (permit, sender)).await
+}
+
+/// Waits until the server has begun its response.
+async fn answer<L: Link>(
+    connection: Connection<L>,
+    mut reader: FrameReader<L::Recv>,
+    codec: Codec,
+    guards: impl Send + 'static,
+) -> Result<Response> {
     let head = match reader.frame().await {
         Ok(Some((header, head))) => match header.kind {
             FrameType::Response if header.codec == Some(codec) => head,
@@ -63,9 +80,9 @@ pub(super) async fn call<L: Link>(
             }
         },
         Ok(None) => return Err(wire_status(Side::Client, &WireError::Truncated)),
-        Err(error) => return Err(state.read_status(&error)),
+        Err(error) => return Err(connection.state().read_status(&error)),
     };
-    response(connection.clone(), reader, &head, codec, (permit, sender))
+    response(connection, reader, &head, codec, guards)
 }
 
 /// Returns the response with this head, whose messages follow on `reader`.

@@ -4,12 +4,12 @@ use std::{
     collections::{HashMap, hash_map::Entry},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use tokio::task::AbortHandle;
+use tokio::{sync::Notify, task::AbortHandle};
 
 use crate::{
     link::{accounts::Accounts, limits::DEFAULT_MAX_CALLS},
@@ -46,6 +46,9 @@ pub struct CallCount {
     calls: AtomicUsize,
     limit: usize,
     accounts: Option<Accounts>,
+    /// Whether the latest connection of the peer has found no place.
+    is_crowded: AtomicBool,
+    pub(super) on_crowded: Notify,
 }
 
 impl CallCount {
@@ -56,6 +59,8 @@ impl CallCount {
             calls: AtomicUsize::new(0),
             limit,
             accounts: None,
+            is_crowded: AtomicBool::new(false),
+            on_crowded: Notify::const_new(),
         }
     }
 
@@ -70,6 +75,19 @@ impl CallCount {
     #[cfg(feature = "iroh")]
     pub(crate) fn is_idle(&self) -> bool {
         self.calls.load(Ordering::Relaxed) == 0
+    }
+
+    /// Records whether a new connection of the peer needs the place of a dead one.
+    #[cfg(feature = "iroh")]
+    pub(crate) fn set_crowded(&self, is_crowded: bool) {
+        self.is_crowded.store(is_crowded, Ordering::Relaxed);
+        if is_crowded {
+            self.on_crowded.notify_waiters();
+        }
+    }
+
+    pub(super) fn is_crowded(&self) -> bool {
+        self.is_crowded.load(Ordering::Relaxed)
     }
 
     pub(crate) const fn accounts(&self) -> Option<&Accounts> {
@@ -120,7 +138,7 @@ pub(super) struct Calls {
     /// Number of calls in the table. Written under its lock.
     len: AtomicUsize,
     limits: Limits,
-    peer_calls: Arc<CallCount>,
+    pub(super) peer_calls: Arc<CallCount>,
 }
 
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
     task::JoinSet,
-    time::{sleep_until, timeout},
+    time::{sleep, sleep_until, timeout},
 };
 
 use super::{
@@ -92,18 +92,53 @@ pub async fn serve<L: Link, D: Dispatch>(
 /// Closes the connection of a client that is silent for too long.
 async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
     let silent = silence::silent(&state.link, Duration::ZERO, |silence| {
-        if silence.needs_probe()
-            && let Some(lane) = state.lanes().first()
-        {
-            // The client ignores a Pong without a Ping, but its QUIC implementation acknowledges the packet.
-            lane.put(Wake::Now, |out| put_pong(out, HELLO_ID, None));
+        if silence.needs_probe() {
+            probe(&state);
         }
     });
-    let silent = silent.await;
     let peer = state.link.peer();
+    let silent = tokio::select! {
+        silent = silent => silent,
+        () = displaced(&state) => {
+            tracing::debug!(%peer, "a new connection displaces a silent one");
+            let reason = "the client was silent when a new connection of its key needed the place \
+                          (`AcceptConfig::max_connections_per_peer`)";
+            return state.link.close(CloseCode::Unresponsive, reason);
+        }
+    };
     tracing::debug!(%peer, ?silent, "closing the connection of a client that is silent");
     let reason = format!("nothing came from the client for {silent:?} (`IrohServer::max_silence`)");
     state.link.close(CloseCode::Unresponsive, &reason);
+}
+
+/// Resolves when a new connection of the same peer needs a place, and this client does not answer.
+async fn displaced<L: Link, D: Dispatch>(state: &State<L, D>) {
+    let peer = &state.calls.peer_calls;
+    loop {
+        peer.on_crowded.notified().await;
+        let received = state.link.packets().received;
+        let is_silent = || state.link.packets().received == received;
+        probe(state);
+        if state.link.is_gone().await && is_silent() {
+            return;
+        }
+        sleep(DISPLACE_AFTER).await;
+        // The client may only be paused, so it keeps its place if another one has become free.
+        if is_silent() && peer.is_crowded() {
+            return;
+        }
+    }
+}
+
+/// Time in which a client must answer to keep its place. It is longer than the interval of
+/// keep-alives, and shorter than the time for which the new connection waits.
+const DISPLACE_AFTER: Duration = Duration::from_millis(1250);
+
+/// Sends a Pong without a Ping. The client ignores it, but QUIC acknowledges the packet.
+fn probe<L: Link, D: Dispatch>(state: &State<L, D>) {
+    if let Some(lane) = state.lanes().first() {
+        lane.put(Wake::Now, |out| put_pong(out, HELLO_ID, None));
+    }
 }
 
 fn log_end<L: Link>(link: &L, broken: &Broken) {

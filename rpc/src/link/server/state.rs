@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::calls::{CallCount, Calls, Limits, Place};
 use crate::{
-    call::{Body, Codec, Extensions, Method, Request},
+    call::{Body, Codec, Executions, Extensions, Method, Request},
     dispatch::Dispatch,
     link::{
         budget::Budget,
@@ -84,6 +84,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             has_own_deadline: false,
             compression: None,
             extensions: Extensions::new(),
+            executions: Executions::UNWATCHED,
         };
         if let Some(known) = known {
             request.resolve_to(known);

@@ -132,7 +132,8 @@ pub(super) async fn write_response<S: SendHalf>(
     match writer.write_body(body).await {
         Ok(trailers) if wire::metadata_fits(&trailers) => writer.put_end(&trailers),
         Ok(_) => writer.put_status(&too_many_trailers()),
-        Err(WriteError::Status(status)) => writer.put_status(&status),
+        // A call with a response was accepted.
+        Err(WriteError::Status(status)) => writer.put_status(&status.with_accepted()),
         Err(WriteError::Broken(_)) => return false,
     }
     finish(writer).await

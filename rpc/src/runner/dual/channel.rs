@@ -3,6 +3,7 @@
 
 use std::{fmt, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
+use futures_util::TryFutureExt as _;
 use tokio::{sync::futures::Notified, time::sleep};
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
 use crate::{
     call::{Codec, Kept, Request, Response},
     code::Code,
-    dispatch::{Channel, Dispatch},
+    dispatch::{BoxFuture, Channel, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
     retry::{Pushback, is_in_time},
     runner::{
@@ -144,6 +145,14 @@ impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
         }
     }
 
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async {
+            let (iroh, grpc) =
+                tokio::join!(self.iroh().close_channel(), self.grpc().close_channel());
+            iroh.and(grpc)
+        })
+    }
+
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         // The request cannot be encoded again when it continues over the other side, so that its encoding must suit both sides.
         match self.shared.grpc.codec(service) {
@@ -187,12 +196,13 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
     async fn attempt(
         &self,
         side: Transport,
-        request: Request,
+        mut request: Request,
         given_up: Option<Notified<'_>>,
     ) -> Attempt {
         let is_oneway = request.is_oneway();
         let mut waiting = self.counts[side.index()].begin();
-        let mut sent = pin!(self.send(side, request));
+        let check = request.executions.watch();
+        let mut sent = pin!(self.send(side, request).map_err(check));
         let attempt = match given_up {
             None => Attempt::Ended(sent.await),
             Some(given_up) => {
@@ -351,7 +361,13 @@ fn combined_status(
     }
     let first_says = match first {
         // This status is an answer, while the other side has not answered.
-        Some(first) if first.code() != Code::Unavailable => return first,
+        Some(first) if first.code() != Code::Unavailable => {
+            return if was_accepted {
+                first.with_accepted()
+            } else {
+                first
+            };
+        }
         Some(first) => first.message().to_owned(),
         None => "it no longer answers".to_owned(),
     };

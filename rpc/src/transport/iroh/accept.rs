@@ -28,7 +28,7 @@ use super::{
     quotas::{Quotas, Share},
 };
 use crate::{
-    call::{Peer, Standing},
+    call::{Peer, Shutdown, Standing},
     link::{self, CloseCode, Limits, Peaks, Services},
     server::Router,
     status::OneLine,
@@ -41,6 +41,7 @@ pub struct AcceptConfig {
     /// closed with a reason that names the limit.
     pub max_connections: usize,
     /// Maximum number of open connections of one peer. Further connections wait as described for `max_connections`.
+    /// Meanwhile, the server closes those connections of the peer that no longer answer.
     pub max_connections_per_peer: usize,
     /// Maximum number of calls in flight of one peer, over all its connections. Further calls are answered with `RESOURCE_EXHAUSTED`.
     pub max_calls_per_peer: usize,
@@ -118,9 +119,10 @@ impl IrohServer {
     /// Creates a server with the given limits.
     #[must_use]
     pub fn with_config(router: Router, config: AcceptConfig) -> Self {
+        let drain = watch::Sender::new(None);
         let services = Services::new(router.services());
         Self(Arc::new(Inner {
-            router: Arc::new(router),
+            router: Arc::new(router.with_shutdown(Shutdown(drain.subscribe()))),
             services,
             quotas: Quotas::new(config.max_connections),
             waiting: Semaphore::new(config.max_handshakes.min(Semaphore::MAX_PERMITS)),
@@ -132,7 +134,7 @@ impl IrohServer {
             shares: Mutex::default(),
             place_returned: Notify::new(),
             peaks: Peaks::default(),
-            drain: watch::Sender::new(None),
+            drain,
             open: watch::Sender::new(0),
         }))
     }
@@ -259,6 +261,10 @@ impl IrohServer {
         });
         // Each connection enforces the deadline itself.
         let _ = self.0.open.subscribe().wait_for(|open| *open == 0).await;
+    }
+
+    pub(crate) fn shutdown_signal(&self) -> Shutdown {
+        Shutdown(self.0.drain.subscribe())
     }
 
     fn is_draining(&self) -> bool {
@@ -436,12 +442,15 @@ impl IrohServer {
             .unwrap_or_else(|| self.0.quotas.share(standing, max_calls_per_peer));
         // The account of a peer counts its connections only here, under the lock.
         if share.connections.used() >= max_connections_per_peer && !client.is_of_other_protocol {
+            share.calls.set_crowded(true);
             return Err(format!(
                 "the peer has as many connections as one peer may have: {max_connections_per_peer} \
                  (`AcceptConfig::max_connections_per_peer`)"
             ));
         }
-        if share.connections.take(1).is_err() {
+        let is_full = share.connections.take(1).is_err();
+        share.calls.set_crowded(is_full);
+        if is_full {
             return Err(format!(
                 "the server has as many connections as it takes: {max_connections} (`AcceptConfig::max_connections`)"
             ));

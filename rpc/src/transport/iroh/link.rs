@@ -139,6 +139,19 @@ impl Link for IrohLink {
         }
     }
 
+    async fn close_sent(&self) {
+        // iroh has no event for this, short of closing the whole endpoint.
+        let sent = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                if self.connection.stats().frame_tx.connection_close > 0 {
+                    break;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(CLOSE_LINGER, sent).await;
+    }
+
     async fn closed(&self) -> Broken {
         broken(self.connection.closed().await)
     }

@@ -38,6 +38,7 @@ pub(crate) fn of(
             Some((Ok(response), (console, from, typing)))
         },
     ))
+    .until_shutdown()
 }
 
 /// Aborts a task when dropped.

@@ -523,13 +523,13 @@ impl Records {
             at,
             over: false,
         };
-        Ok(Streaming::new(stream::unfold(
-            watching,
-            |mut watching| async {
+        Ok(
+            Streaming::new(stream::unfold(watching, |mut watching| async {
                 let item = watching.next().await?;
                 Some((item, watching))
-            },
-        )))
+            }))
+            .until_shutdown(),
+        )
     }
 }
 

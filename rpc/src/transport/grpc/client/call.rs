@@ -21,6 +21,7 @@ use http::{
 use http_body::Body as HttpBody;
 use tokio::time::{self, Instant};
 
+use super::confirm::Probe;
 use crate::{
     call::{Body, Compression, Method, Request, Response},
     codec::Codec,
@@ -178,7 +179,9 @@ fn head(
             headers.insert(GRPC_TIMEOUT, value);
         }
     }
-    if let Some(encoding) = options.send {
+    if request.extension::<Probe>().is_some() {
+        headers.insert(GRPC_ENCODING, HeaderValue::from_static("blixard-probe"));
+    } else if let Some(encoding) = options.send {
         headers.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
     }
     if let Some(accepted) = &options.accept_header {
@@ -253,7 +256,7 @@ impl PendingCall {
         let (parts, mut body) = response.into_parts();
         if let Some(end) = status::read(&parts.headers) {
             // The response consists of headers only ("Trailers-Only" in the gRPC specification).
-            let trailers = end.map_err(|status| self.path().ended_with(status))?;
+            let trailers = end.map_err(|status| self.path().ended_with(status.unconfirmed()))?;
             return Ok(Rest::Nothing(Response::new(
                 Body::empty().with_trailers(trailers),
             )));

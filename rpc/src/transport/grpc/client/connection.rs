@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt as _};
 use h2::client::SendRequest;
 use http::uri::Scheme;
 use tokio::{
@@ -23,8 +23,8 @@ use tokio::{
 
 use super::{
     call::{MessageOptions, Origin},
+    confirm::Confirmed,
     handover::{Handover, Runner},
-    oneway::Oneway,
     streams::Streams,
 };
 use crate::{
@@ -39,8 +39,8 @@ use crate::{
             ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, ReceiveBuffer,
             WakeFilter, Windows, client_builder,
         },
-        protocol::timeout::until_deadline,
     },
+    transport::oneway::Oneway,
 };
 
 /// An open connection to a gRPC server. Clones share the same connection.
@@ -67,6 +67,7 @@ struct Inner {
     /// priorities.
     places: Arc<Places>,
     oneway: Oneway,
+    confirmed: Confirmed,
     local_addr: Option<SocketAddr>,
     /// Reason why the connection accepts no new calls; `None` while it accepts calls.
     retired: watch::Receiver<Option<Status>>,
@@ -141,6 +142,7 @@ impl GrpcConnection {
             handover,
             places,
             oneway: Oneway::default(),
+            confirmed: Confirmed::default(),
             local_addr,
             retired,
             _handles: handles,
@@ -171,28 +173,39 @@ impl GrpcConnection {
     fn call(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         async move {
             let inner = &self.0;
-            let place = self
-                .place(WaitingCall {
-                    method: &request.method,
-                    priority: request.priority,
-                    deadline: request.deadline,
-                    recall: request.recall.as_ref(),
-                })
-                .await?;
-            if !Handover::takes(&request, &inner.streams) {
-                // Boxed, so that the future of small calls stays small.
-                return Box::pin(inner.streams.call(request, place)).await;
-            }
-            inner.handover.call(request, &inner.streams).await
+            let place = self.place(WaitingCall::of(&request)).await?;
+            let method = request.method.clone();
+            let status = {
+                let result = if Handover::takes(&request, &inner.streams) {
+                    let _place = place;
+                    inner.handover.call(request, &inner.streams).await
+                } else {
+                    // Boxed, so that the future of small calls stays small.
+                    Box::pin(inner.streams.call(request, place)).await
+                };
+                match result {
+                    Err(status) if status.is_unconfirmed() => status,
+                    result => return result,
+                }
+            };
+            Err(Box::pin(
+                inner
+                    .confirmed
+                    .check(status, method, |probe| self.probe(probe)),
+            )
+            .await)
         }
     }
 
+    async fn probe(&self, probe: Request) -> Result<Response> {
+        let place = self.place(WaitingCall::of(&probe)).await?;
+        self.0.streams.call(probe, place).await
+    }
+
     async fn call_oneway(&self, request: Request) -> Result<Response> {
-        let (method, deadline) = (request.method.clone(), request.deadline);
-        let path = method.path().to_owned();
         let this = self.clone();
-        let call = until_deadline(method, deadline, async move { this.call(request).await });
-        self.0.oneway.run(path, call).await
+        let call = |request| async move { this.call(request).await };
+        self.0.oneway.run(request, call).await
     }
 
     /// Waits until the server accepts another call on this connection.
@@ -256,6 +269,17 @@ struct WaitingCall<'a> {
     recall: Option<&'a Arc<Recall>>,
 }
 
+impl<'a> WaitingCall<'a> {
+    const fn of(request: &'a Request) -> Self {
+        Self {
+            method: &request.method,
+            priority: request.priority,
+            deadline: request.deadline,
+            recall: request.recall.as_ref(),
+        }
+    }
+}
+
 /// Returns the number of concurrent calls that are available to calls of every priority. If the server accepts more than one call at once,
 /// one is reserved for critical calls.
 const fn for_most_calls(max_calls: usize) -> usize {
@@ -272,7 +296,8 @@ impl Dispatch for GrpcConnection {
             // Boxed, since the future would otherwise have several times the size that a call with a response needs.
             Box::pin(self.call_oneway(request)).left_future()
         } else {
-            self.call(request).right_future()
+            let refused = request.executions.send();
+            self.call(request).inspect_err(refused).right_future()
         }
     }
 }

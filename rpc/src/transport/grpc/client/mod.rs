@@ -1,11 +1,12 @@
 //! gRPC clients: connections that this crate opens itself, and calls over services of tower.
 
 mod call;
+mod confirm;
 mod connection;
 mod connector;
 mod handover;
 mod happy_eyeballs;
-mod oneway;
+
 mod pins;
 mod refusals;
 mod streams;

@@ -16,7 +16,7 @@ use tonic::body::Body as TonicBody;
 
 use super::{
     call::{MessageOptions, Origin, encode_request},
-    oneway::Oneway,
+    confirm::Confirmed,
 };
 use crate::{
     call::{Request, Response, unless_recalled},
@@ -27,8 +27,8 @@ use crate::{
         Cancelled, Outbound,
         encoding::Encoding,
         status::{self, Sent},
-        timeout::until_deadline,
     },
+    transport::oneway::Oneway,
 };
 
 /// Calls gRPC servers over a tower service that carries HTTP/2, such as tonic's `Channel`. The service may use TLS and balance calls over
@@ -52,6 +52,7 @@ pub struct Grpc<S> {
     options: Arc<MessageOptions>,
     origin: Origin,
     oneway: Oneway,
+    confirmed: Confirmed,
 }
 
 impl<S> Grpc<S> {
@@ -62,6 +63,7 @@ impl<S> Grpc<S> {
             options: Arc::default(),
             origin: Origin::default(),
             oneway: Oneway::default(),
+            confirmed: Confirmed::default(),
         }
     }
 
@@ -139,15 +141,21 @@ where
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        let call = self.clone();
+        let this = self.clone();
         if request.is_oneway() {
-            let (method, deadline) = (request.method.clone(), request.deadline);
-            let path = method.path().to_owned();
-            let call = until_deadline(method, deadline, call.call(request));
-            self.oneway.run(path, call).await
-        } else {
-            call.call(request).await
+            return self.oneway.run(request, |request| this.call(request)).await;
         }
+        let (method, refused) = (request.method.clone(), request.executions.send());
+        let mut status = match this.call(request).await {
+            Ok(response) => return Ok(response),
+            Err(status) => status,
+        };
+        if status.is_unconfirmed() {
+            let probe = |probe| self.clone().call(probe);
+            status = Box::pin(self.confirmed.check(status, method, probe)).await;
+        }
+        refused(&status);
+        Err(status)
     }
 }
 

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use crate::{
     call::{Codec, Compression as Messages, Request, Response},
-    dispatch::{Dispatch, Layer},
+    dispatch::{BoxFuture, Dispatch, Layer},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -93,6 +93,10 @@ impl<D: Dispatch> Dispatch for Compressing<D> {
         self.compression.0.responses.set_arrived(false);
         request.compression = Some(Arc::clone(&self.compression.0));
         self.inner.dispatch(request)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        self.inner.close_channel()
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

@@ -249,7 +249,8 @@ impl Outbound {
         };
         Some(Ok(Frame::trailers(trailers.unwrap_or_else(|status| {
             let mut block = HeaderMap::with_capacity(4);
-            status::write(&status, &mut block);
+            // A call with a response was accepted.
+            status::write(&status.with_accepted(), &mut block);
             block
         }))))
     }

@@ -81,15 +81,17 @@ pub(crate) fn write(status: &Status, block: &mut HeaderMap) {
             "the metadata of a status was left out: it exceeds MAX_METADATA_BYTES; send less, or send it as a message"
         );
     }
-    if !status.details().is_empty() {
-        write_details(status, &message, block);
+    if let Some(raw) = status.raw_details() {
+        write_details(status, raw, block);
+    } else if !status.details().is_empty() {
+        write_details(status, &encode_details(status, &message), block);
     }
     if !status.was_accepted() {
         block.insert(NOT_ACCEPTED, HeaderValue::from_static("1"));
     }
 }
 
-fn write_details(status: &Status, message: &str, block: &mut HeaderMap) {
+fn encode_details(status: &Status, message: &str) -> Vec<u8> {
     let proto = StatusProto {
         code: i32::try_from(status.code().number()).unwrap_or_default(),
         message: message.to_owned(),
@@ -102,7 +104,11 @@ fn write_details(status: &Status, message: &str, block: &mut HeaderMap) {
             })
             .collect(),
     };
-    let encoded = BASE64.encode(proto.encode_to_vec());
+    proto.encode_to_vec()
+}
+
+fn write_details(status: &Status, details: &[u8], block: &mut HeaderMap) {
+    let encoded = BASE64.encode(details);
     if encoded.len() > MAX_DETAILS_HEADER_BYTES {
         tracing::warn!(
             code = %status.code(),
@@ -141,8 +147,8 @@ pub(crate) fn read(block: &HeaderMap) -> Option<Result<Metadata>> {
         .get(GRPC_MESSAGE)
         .map_or_else(String::new, |value| percent_decode(value.as_bytes()));
     let mut status = Status::new(code, message).with_metadata(metadata);
-    for detail in read_details(block) {
-        status = status.with_detail(detail);
+    if let Some(Ok(raw)) = block.get(GRPC_DETAILS).map(|value| BASE64.decode(value)) {
+        status = with_details(status, raw.into());
     }
     if block.contains_key(NOT_ACCEPTED) {
         status = status.with_not_accepted();
@@ -150,26 +156,16 @@ pub(crate) fn read(block: &HeaderMap) -> Option<Result<Metadata>> {
     Some(Err(status))
 }
 
-fn read_details(block: &HeaderMap) -> Vec<Detail> {
-    let Some(value) = block.get(GRPC_DETAILS) else {
-        return Vec::new();
-    };
-    let decoded = BASE64
-        .decode(value.as_bytes())
-        .ok()
-        .and_then(|bytes| StatusProto::decode(Bytes::from(bytes)).ok());
-    let Some(proto) = decoded else {
-        tracing::debug!("the details of a status cannot be read");
-        return Vec::new();
-    };
-    proto
-        .details
-        .into_iter()
-        .map(|detail| Detail {
-            type_url: detail.type_url,
-            value: detail.value,
-        })
-        .collect()
+/// Adds the content of `grpc-status-details-bin`. Bytes that `write` would not reproduce are kept, so
+/// that a relay forwards them unchanged.
+fn with_details(mut status: Status, raw: Bytes) -> Status {
+    for AnyProto { type_url, value } in StatusProto::decode(raw.clone()).unwrap_or_default().details
+    {
+        status = status.with_detail(Detail { type_url, value });
+    }
+    let is_reproduced =
+        !status.details().is_empty() && encode_details(&status, status.message()) == raw;
+    status.with_raw_details((!is_reproduced).then_some(raw))
 }
 
 /// Converts the HTTP status of a response without a gRPC status, according to the [gRPC
@@ -210,7 +206,14 @@ impl fmt::Display for CallContext<'_> {
 
 impl CallContext<'_> {
     /// Returns the status that the server has sent. A `CANCELLED` that was caused by the deadline becomes `DEADLINE_EXCEEDED`.
+    ///
+    /// The call counts as accepted, unless the caller has marked a refusal for confirmation.
     pub(crate) fn ended_with(self, status: Status) -> Status {
+        let status = if status.was_accepted() {
+            status
+        } else {
+            status.with_accepted()
+        };
         let Some(deadline) = self.deadline else {
             return status;
         };

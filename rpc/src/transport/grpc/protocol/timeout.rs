@@ -1,15 +1,10 @@
 //! The `grpc-timeout` header, which contains the remaining time of a call. [`CallDeadline`] distinguishes calls that ended at their
 //! deadline from cancelled calls.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
 use http::HeaderValue;
 use tokio::time::Instant;
-
-use crate::{
-    call::{Expiry, Method, Response, Side},
-    status::Status,
-};
 
 /// Error for a value that is not a valid timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,20 +67,6 @@ impl CallDeadline {
         let margin = (TICK + self.timeout / DRIFT).min(self.timeout / LARGEST_MARGIN);
         self.at <= Instant::now() + margin
     }
-}
-
-/// Runs a call until its deadline. One-way calls need this, since no caller waits for them and drops them.
-///
-/// # Errors
-/// Returns the error of `call`, or `DEADLINE_EXCEEDED`.
-pub(crate) async fn until_deadline(
-    method: Method,
-    deadline: Option<Instant>,
-    call: impl Future<Output = Result<Response, Status>>,
-) -> Result<Response, Status> {
-    Expiry::new(method, Side::Client, deadline, None)?
-        .run(pin!(call))
-        .await
 }
 
 /// Resolution of coarse system clocks. The coarsest common clock has ticks of 15.6 ms (Windows), and a timer that counts ticks may fire one

@@ -21,7 +21,9 @@ use http_body::Body as HttpBody;
 use tokio::time::Instant;
 
 use crate::{
-    call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
+    call::{
+        Body, Compression, Executions, Extensions, Method, Peer, Request, Response, check_metadata,
+    },
     codec::Codec,
     dispatch::Dispatch,
     metadata::Metadata,
@@ -382,6 +384,7 @@ impl Head {
             has_own_deadline: false,
             compression: None,
             extensions: Extensions::new(),
+            executions: Executions::UNWATCHED,
         };
         if let Some(known) = known {
             // Resolved here rather than by the router, since the method's deadline also limits the time for sending the response.

@@ -7,7 +7,7 @@ use tonic::body::Body as TonicBody;
 
 use super::{call::MessageOptions, shutdown::MaxAge};
 use crate::{
-    call::{Peer, Standing},
+    call::{Peer, Shutdown, Standing},
     dispatch::BoxFuture,
     observe::LogLimiter,
     server::Router,
@@ -58,11 +58,12 @@ impl ServerState {
         tonic_services: HashMap<&'static str, Box<dyn TonicService>>,
         config: GrpcConfig,
     ) -> Self {
+        let drain = watch::Sender::new(None);
         let places = FairSemaphore::new(config.max_connections);
         let inbound_bytes = Arc::clone(options.inbound_bytes());
         Self {
             clients: Clients::new(&config, Arc::clone(places.quota()), inbound_bytes),
-            router: Arc::new(router),
+            router: Arc::new(router.with_shutdown(Shutdown(drain.subscribe()))),
             options,
             tonic_services,
             config,
@@ -79,7 +80,7 @@ impl ServerState {
             refused_calls: LogLimiter::new(),
             unread_responses: LogLimiter::new(),
             periods: Periods::default(),
-            drain: watch::Sender::new(None),
+            drain,
             open: watch::Sender::new(0),
         }
     }

@@ -18,7 +18,7 @@ use crate::{
     call::Method,
     server::panicked,
     status::{Result, Status},
-    transport::grpc::protocol::status,
+    transport::grpc::protocol::{headers::NOT_ACCEPTED, status},
 };
 
 /// Forwards a call to a tonic service.
@@ -44,7 +44,9 @@ pub(crate) async fn call(
             .map_err(|_| expired())?,
         None => answering.await,
     };
-    let response = answered.map_err(|_| panicked())?;
+    let mut response = answered.map_err(|_| panicked())?;
+    // The service has run. It may have returned the status of a call of its own, with the trailers.
+    response.headers_mut().remove(NOT_ACCEPTED);
     Ok(response.map(|body| TonicServiceBody {
         body: Some(body),
         deadline,
@@ -103,7 +105,13 @@ impl HttpBody for TonicServiceBody {
             catch_unwind(AssertUnwindSafe(|| poll_filled(body, cx)))
         };
         let frame = match polled {
-            Ok(Poll::Ready(frame)) => return Poll::Ready(frame),
+            Ok(Poll::Ready(Some(Ok(mut frame)))) => {
+                if let Some(trailers) = frame.trailers_mut() {
+                    trailers.remove(NOT_ACCEPTED);
+                }
+                frame
+            }
+            Ok(Poll::Ready(end)) => return Poll::Ready(end),
             Ok(Poll::Pending) => {
                 ready!(this.poll_late(cx));
                 this.end(&expired())

@@ -17,7 +17,7 @@ use crate::{
     call::Peer,
     dispatch::{BoxFuture, Dispatch},
     method::MAX_MESSAGE_BYTES,
-    server::{Server, Service},
+    server::{Checked, Server, Service},
     transport::grpc::protocol::encoding::Encoding,
 };
 
@@ -117,7 +117,11 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        serve(self.dispatch.clone(), Arc::clone(&self.options), request)
+        serve(
+            Checked(self.dispatch.clone()),
+            Arc::clone(&self.options),
+            request,
+        )
     }
 }
 

@@ -168,7 +168,7 @@ impl Server<'_> {
         match dispatched(self.router, request).await {
             Err(status)
                 if known.is_none()
-                    && !status.was_accepted()
+                    && is_refusal(&status)
                     && status.code() == Code::Unimplemented =>
             {
                 Ok(ConnectBody::error(StatusCode::NOT_FOUND, &status))
@@ -189,6 +189,13 @@ impl Server<'_> {
             _ => Ok(response),
         }
     }
+}
+
+/// Returns whether this server, or the server behind a relay, has refused the call.
+fn is_refusal(status: &Status) -> bool {
+    let upstream =
+        std::error::Error::source(status).and_then(|source| source.downcast_ref::<Status>());
+    !status.was_accepted() || upstream.is_some_and(|status| !status.was_accepted())
 }
 
 fn wrong_content_type(is_stream: bool) -> http::Response<ConnectBody> {

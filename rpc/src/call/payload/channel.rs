@@ -1,0 +1,152 @@
+//! [`Sender`]: feeds a stream from another task, and tells the reader whether the stream is complete.
+
+use std::{
+    any::Any,
+    fmt,
+    panic::resume_unwind,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    task::{Context, Poll, ready},
+    thread,
+};
+
+use futures_core::Stream;
+use tokio::sync::mpsc;
+
+use crate::status::{Result, Status};
+
+/// Feeds a [`Streaming`](crate::Streaming) from another task.
+///
+/// [`finish`](Self::finish) completes the stream, and [`fail`](Self::fail) ends it with an error.
+/// The function that created the sender determines the effect of dropping it.
+pub struct Sender<T, E = Status> {
+    items: mpsc::Sender<Result<T, E>>,
+    /// Reason why the stream is incomplete. It needs no room in the buffer, and is set before
+    /// `items` is dropped. A reader that has seen the end of the items therefore sees the reason.
+    interruption: Arc<OnceLock<&'static str>>,
+    /// Whether dropping the sender leaves the stream incomplete.
+    must_finish: bool,
+}
+
+impl<T, E> Sender<T, E> {
+    /// Sends one item. Waits while the buffer is full.
+    ///
+    /// # Errors
+    /// Returns `CANCELLED` if the stream was dropped. The caller should stop producing items.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the item was not sent.
+    pub async fn send(&self, item: T) -> Result<()> {
+        self.push(Ok(item)).await
+    }
+
+    /// Completes the stream after the items that were sent.
+    pub fn finish(mut self) {
+        self.must_finish = false;
+    }
+
+    /// Ends the stream with an error. Waits while the buffer is full.
+    ///
+    /// # Errors
+    /// Returns `CANCELLED` if the stream was dropped.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the stream ends with `UNKNOWN` instead of `error`.
+    pub fn fail(mut self, error: E) -> impl Future<Output = Result<()>> {
+        self.must_finish = true;
+        async move {
+            self.push(Err(error)).await?;
+            self.finish();
+            Ok(())
+        }
+    }
+
+    /// Completes when the stream is dropped.
+    pub async fn closed(&self) {
+        self.items.closed().await;
+    }
+
+    /// Returns a second sender, which may be dropped without `finish`.
+    pub(super) fn lend(&self) -> Self {
+        Self {
+            items: self.items.clone(),
+            interruption: Arc::clone(&self.interruption),
+            must_finish: false,
+        }
+    }
+
+    async fn push(&self, item: Result<T, E>) -> Result<()> {
+        self.items
+            .send(item)
+            .await
+            .map_err(|_| Status::cancelled("the stream is no longer read"))
+    }
+}
+
+impl<T, E> Drop for Sender<T, E> {
+    fn drop(&mut self) {
+        let reason = if thread::panicking() {
+            "the stream is incomplete: its producer panicked"
+        } else if self.must_finish {
+            "the stream is incomplete: its producer stopped without finishing it"
+        } else {
+            return;
+        };
+        let _ = self.interruption.set(reason);
+    }
+}
+
+impl<T, E> fmt::Debug for Sender<T, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sender").finish_non_exhaustive()
+    }
+}
+
+/// Creates a sender and its stream. `error` converts the status of an incomplete stream.
+pub(super) fn channel<T, E>(
+    capacity: usize,
+    must_finish: bool,
+    error: fn(Status) -> E,
+) -> (Sender<T, E>, impl Stream<Item = Result<T, E>>) {
+    let (items, received) = mpsc::channel(capacity);
+    let sender = Sender {
+        items,
+        interruption: Arc::default(),
+        must_finish,
+    };
+    let receiver = Receiver {
+        items: received,
+        interruption: Some(Arc::clone(&sender.interruption)),
+        error,
+    };
+    (sender, receiver)
+}
+
+/// Converts a status into an error type without bounds, as `Streaming::channel` has.
+///
+/// No value of an unknown type can be created. The status then unwinds the reader, and the call that
+/// sends the stream catches it.
+pub(super) fn status_or_unwind<E: 'static>(status: Status) -> E {
+    let status: Box<dyn Any + Send> = Box::new(status);
+    *status
+        .downcast()
+        .unwrap_or_else(|status| resume_unwind(status))
+}
+
+struct Receiver<T, E> {
+    items: mpsc::Receiver<Result<T, E>>,
+    /// `None` after the end was reported.
+    interruption: Option<Arc<OnceLock<&'static str>>>,
+    error: fn(Status) -> E,
+}
+
+impl<T, E> Stream for Receiver<T, E> {
+    type Item = Result<T, E>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        Poll::Ready(ready!(self.items.poll_recv(cx)).or_else(|| {
+            let reason = *self.interruption.take()?.get()?;
+            Some(Err((self.error)(Status::unknown(reason))))
+        }))
+    }
+}

@@ -1,0 +1,34 @@
+//! [`Checked`]: keeps the user's layers from reporting a call as not accepted after its handler has run.
+
+use std::pin::Pin;
+
+use futures_util::TryFutureExt as _;
+
+use crate::{
+    call::{Codec, Request, Response},
+    dispatch::{Direct, Dispatch},
+    method::{MethodDescriptor, ServiceDescriptor},
+    status::Result,
+};
+
+/// Corrects the refusals of a dispatch. See [`Executions`](crate::call::Executions).
+pub(crate) struct Checked<D>(pub(crate) D);
+
+impl<D: Dispatch> Dispatch for Checked<D> {
+    fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
+        let check = request.executions.watch();
+        self.0.dispatch(request).map_err(check)
+    }
+
+    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
+        self.0.direct(method)
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        self.0.codec(service)
+    }
+
+    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
+        self.0.resolve(path)
+    }
+}
