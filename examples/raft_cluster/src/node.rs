@@ -211,6 +211,8 @@ impl Replica {
             heartbeat_interval: milliseconds(*election_timeout / 3),
             election_timeout_min: milliseconds(*election_timeout),
             election_timeout_max: milliseconds(*election_timeout * 2),
+            // `maintain` enables elections, unless the member would elect itself with old data.
+            enable_elect: !folder.is_in_doubt(),
             enable_pre_vote: Some(true),
             // `compact` builds the snapshots.
             snapshot_policy: SnapshotPolicy::Never,
@@ -261,6 +263,12 @@ impl Replica {
     #[must_use]
     pub fn cluster(&self) -> Members {
         Cluster::new(self.raft.clone(), self.transport.clone()).folder(&self.folder)
+    }
+
+    /// Returns the reason and the remedy if the data folder keeps this member out of elections.
+    #[must_use]
+    pub fn folder_problem(&self) -> Option<String> {
+        self.folder.problem(self.transport.id())
     }
 
     /// Returns the members of the cluster, and the operations that change them.

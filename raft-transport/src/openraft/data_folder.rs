@@ -16,9 +16,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     applied::stored_progress,
-    disk::{DatabaseFile, Origin, Space},
+    disk::{DatabaseFile, Mark, Origin, Space},
     format::{Part, engine},
-    log_writer::{LOG, MEMBER, META, ORIGIN, PURGED, STORE, VOTE},
+    log_writer::{LOG, MEMBER, META, ORIGIN, PURGED, STORE, TRANSACTIONS, VOTE},
     snapshot_file::{SnapshotFile, sync_folder_of},
     state::{broken, existing_table},
     state_store::SNAPSHOT,
@@ -36,6 +36,8 @@ pub(super) struct DataFolder {
     pub(super) files: [(PathBuf, DatabaseFile); 2],
     /// Damaged snapshots that the member does not need, because its state is newer.
     damaged: Vec<PathBuf>,
+    path: PathBuf,
+    space: Space,
 }
 
 /// Identity of a data folder, which `log.redb` contains.
@@ -44,10 +46,10 @@ pub(super) struct Identity {
     pub(super) store: StoreId,
     /// Name of the cluster and id of the member, if they are known.
     pub(super) member: Option<(String, u64)>,
-    /// The file of the log. `None` if the log is kept in memory.
-    pub(super) file: Option<DatabaseFile>,
+    /// Number of transactions that the log had counted when it was opened.
+    transactions: u64,
     pub(super) origin: Option<Origin>,
-    /// Whether the file is a copy of the one that the member used before.
+    /// Whether the log may lack acknowledged data, because it was copied or damaged.
     pub(super) is_copy: bool,
 }
 
@@ -57,7 +59,7 @@ impl Identity {
         Self {
             store: StoreId::new(),
             member: None,
-            file: None,
+            transactions: 0,
             origin: None,
             is_copy: false,
         }
@@ -91,8 +93,7 @@ impl DataFolder {
         let log = remedy.database(&log_path, log_file.clone(), cache_bytes)?;
         // Checked first, because another format may have another content.
         redb_stamp::stamp(&log, &log_path, FORMAT, None)?;
-        let identity =
-            remedy.checked(&log_path, || identify(&log, &log_path, &log_file, member))?;
+        let identity = remedy.checked(&log_path, || identify(&log, &log_path, folder, member))?;
         let owner = identity.store.to_string();
         redb_stamp::stamp(&log, &log_path, FORMAT, Some(&owner))?;
         let (purged, is_used) = remedy.checked(&log_path, || read_log(&log))?;
@@ -132,11 +133,13 @@ impl DataFolder {
             snapshot,
             files: [(log_path, log_file), (state_path, state_file)],
             damaged,
+            path: folder.to_owned(),
+            space: space.clone(),
         })
     }
 
     /// Writes the changes that were made to the databases. Later changes are written immediately.
-    pub(super) fn accept(&self) -> io::Result<()> {
+    pub(super) fn accept(&self) -> io::Result<Mark> {
         for (path, file) in &self.files {
             // Fails if the file belongs to another user. That user has then chosen who can access it.
             let _ = redb_recovery::restrict(path);
@@ -151,7 +154,9 @@ impl DataFolder {
             );
             fs::remove_file(path)?;
         }
-        Ok(())
+        let mark = Mark::open(&self.path, self.identity.transactions, &self.space)?;
+        sync_folder_of(&self.files[0].0)?;
+        Ok(mark)
     }
 }
 
@@ -159,7 +164,7 @@ impl DataFolder {
 fn identify(
     log: &Database,
     path: &Path,
-    file: &DatabaseFile,
+    folder: &Path,
     member: Option<&(String, u64)>,
 ) -> io::Result<Identity> {
     let current = Origin::of(path)?;
@@ -180,19 +185,28 @@ fn identify(
             ),
         ));
     }
+    let mut transactions = read(&meta, TRANSACTIONS)?.unwrap_or(0);
+    // A log without an id gets a new one, by which the cluster recognizes a lost folder.
+    let is_behind = store.is_some() && !Mark::confirms(folder, transactions)?;
+    if is_behind {
+        // The mark is replaced, so the log keeps the doubt. The new mark covers this transaction.
+        transactions += 1;
+        write(&mut meta, TRANSACTIONS, &transactions)?;
+        write(&mut meta, ORIGIN, &Origin::NOWHERE)?;
+    } else if origin.is_none() {
+        write(&mut meta, ORIGIN, &current)?;
+    }
     let identity = Identity {
         store: store.map_or_else(StoreId::new, StoreId::from),
         member: recorded.clone().or_else(|| member.cloned()),
-        file: Some(file.clone()),
+        transactions,
         origin: Some(current),
-        is_copy: origin.is_some_and(|origin| !origin.is_same(&current)),
+        is_copy: is_behind || origin.is_some_and(|origin| !origin.is_same(&current)),
     };
-    let is_current = store.is_some() && origin.is_some() && recorded == identity.member;
+    let is_current =
+        !is_behind && store.is_some() && origin.is_some() && recorded == identity.member;
     if !is_current {
         write(&mut meta, STORE, identity.store.as_bytes())?;
-        if origin.is_none() {
-            write(&mut meta, ORIGIN, &current)?;
-        }
         if let Some(member) = &identity.member {
             write(&mut meta, MEMBER, member)?;
         }
@@ -310,12 +324,7 @@ impl Snapshots {
         while let Some((last, path)) = self.0.pop() {
             let snapshot = SnapshotFile::open(&path)?;
             let is_needed = Some(last) > applied;
-            let checked = if is_needed {
-                snapshot.verify()
-            } else {
-                snapshot.check_ends()
-            };
-            match checked {
+            match snapshot.verify() {
                 Ok(()) => return Ok((Some((last, path)), damaged)),
                 Err(error) if is_needed => {
                     let problem = format!("is damaged, and newer than the state: {error}");
@@ -352,6 +361,9 @@ impl Remedy {
     ) -> io::Result<Database> {
         let mut builder = Database::builder();
         builder.set_cache_size(cache_bytes);
+        // redb verifies no checksum when it reads a page. The member would serve and replicate
+        // damaged values.
+        builder.set_check_integrity_on_open(true);
         let opened = catch(|| builder.create_with_backend(file));
         opened.flatten().map_err(|error| match error {
             DatabaseError::DatabaseAlreadyOpen => io::Error::new(

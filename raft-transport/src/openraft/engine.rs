@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use openraft::{
     Raft, RaftTypeConfig,
     async_runtime::watch::WatchReceiver,
-    raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
     storage::{RaftStateMachine, Snapshot},
     type_config::alias::{SnapshotMetaOf, VoteOf},
     vote::{RaftLeaderId, RaftVote},
@@ -96,6 +96,15 @@ where
         Ok(message)
     }
 
+    /// Checks that the sender is the leader that the vote names, and that this member may follow it.
+    async fn check_leader(&self, from: MemberId, vote: &VoteOf<C>) -> Result<()> {
+        check::<C>(from, vote)?;
+        match &self.folder {
+            Some(folder) => folder.check_leader::<C>(vote).await,
+            None => Ok(()),
+        }
+    }
+
     /// Encodes a response, which states the data folder of this member.
     fn seal(&self, message: impl Encode) -> Result<RaftMessage> {
         encode(0, &self.with_store(message))
@@ -122,10 +131,13 @@ where
         let engine_stopped = async move { while metrics.changed().await.is_ok() {} };
         let requests = requests
             .take_until(Box::pin(engine_stopped))
-            .map(move |message| {
-                let request: AppendEntriesRequest<C> = receiver.open(&message?)?;
-                check::<C>(from, &request.vote)?;
-                Ok(request)
+            .then(move |message| {
+                let receiver = receiver.clone();
+                async move {
+                    let request: AppendEntriesRequest<C> = receiver.open(&message?)?;
+                    receiver.check_leader(from, &request.vote).await?;
+                    Ok(request)
+                }
             })
             .scan((), move |(), request: Result<_>| {
                 let request = match request {
@@ -186,7 +198,7 @@ where
             }
             Ask::Heartbeat => {
                 let request: AppendEntriesRequest<C> = self.open(&message)?;
-                check::<C>(from, &request.vote)?;
+                self.check_leader(from, &request.vote).await?;
                 self.seal(raft.append_entries(request).await.map_err(stopped)?)
             }
         }
@@ -203,7 +215,7 @@ where
     async fn snapshot(&self, from: MemberId, received: ReceivedSnapshot) -> Result<RaftMessage> {
         let head = RaftMessage::new(received.term(), received.payload().clone());
         let (vote, meta): (VoteOf<C>, SnapshotMetaOf<C>) = self.open(&head)?;
-        check::<C>(from, &vote)?;
+        self.check_leader(from, &vote).await?;
         let path = received.path().to_owned();
         // The snapshot is verified here, because the engine stops permanently if it finds damaged data during the installation.
         let opened = tokio::task::spawn_blocking(move || {
@@ -216,13 +228,26 @@ where
             tracing::error!(from, %error, "a member has sent a damaged snapshot: check its disk");
             Status::data_loss(format!("the snapshot is damaged: {error}"))
         })?;
-        let answer = self
-            .raft()?
+        let barrier = AppendEntriesRequest {
+            vote: vote.clone(),
+            prev_log_id: meta.last_log_id.clone(),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let raft = self.raft()?;
+        let answer = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
         // The file must exist until the installation has finished.
         drop(received);
-        self.seal(answer.map_err(stopped)?)
+        let mut answer = answer.map_err(stopped)?;
+        // The engine answers at once if it knows the entries of the snapshot to be committed, even
+        // if they are not on this disk yet. It answers an append request only after they are.
+        let flushed = raft.append_entries(barrier).await.map_err(stopped)?;
+        if let AppendEntriesResponse::HigherVote(vote) = flushed {
+            answer.vote = vote;
+        }
+        self.seal(answer)
     }
 
     fn event(&self, event: Event) {

@@ -16,6 +16,7 @@ use openraft::{
     BasicNode, RaftTypeConfig,
     base::BoxFuture,
     raft::{VoteRequest, VoteResponse},
+    type_config::alias::{LeaderIdOf, VoteOf},
     vote::{RaftLeaderId, RaftVote},
 };
 
@@ -24,12 +25,12 @@ use crate::{MemberId, RaftMessage, SendError};
 use super::{
     codec::{decode, encode},
     disk::Space,
-    inquiry::{inquiry, is_inquiry},
+    inquiry::{inquiry, is_inquiry, lease_inquiry},
     log_limit::LogLimit,
     log_store::LogStore,
     member_info::MemberInfo,
     store_id::StoreId,
-    with_store::WithStore,
+    with_store::{Ballot, WithStore},
 };
 
 /// Data folder of this member. It protects the cluster from a member that has lost data. Clones share the same state.
@@ -39,10 +40,20 @@ use super::{
 ///
 /// - A **lost** folder does not vote. The membership contains the id of each member's folder, and each request of the engine states the id
 ///   that the sender expects. A member with another folder refuses the request.
-/// - A **copied** folder is in doubt, because it may lack entries that the member has acknowledged since the copy was made. Until the member
-///   has caught up with the leader, it takes part in an election only if all other voters answer, and no voter has a newer log or vote than
-///   the candidate. Together, the voters then know every committed entry, and so does the candidate. Both the member and the candidate ask
-///   the voters that they know, because the membership in the copy may be outdated as well.
+/// - A **copied or damaged** folder is in doubt, because it may lack entries and votes that the
+///   member has acknowledged. Three rules apply until the member has caught up with a leader:
+///   1. The member takes part in an election only if all other voters answer, and no voter has a
+///      newer log or vote than the candidate. Together, the voters then know every committed entry,
+///      and so does the candidate. Both the member and the candidate ask the voters that they
+///      know, because the membership in the folder may be outdated as well.
+///   2. The member follows a leader only if the other voters confirm it. The member may have
+///      forgotten that it has elected a successor.
+///   3. The member does not lead as the only voter, because the cluster may have grown.
+///      [`recover`](super::recover()) confirms such a folder.
+///
+/// If the folder [is in doubt](Self::is_in_doubt), disable `enable_elect` in the engine's
+/// configuration, so that the third rule holds from the first tick of the engine.
+/// [`Membership::maintain`](super::Membership::maintain) enables elections when they are safe.
 ///
 /// Disable `enable_leader_restore` in the engine's configuration. Otherwise, a restarted leader continues without an election. It would then
 /// read old values at first, and reuse log ids if its folder is an outdated copy.
@@ -53,6 +64,8 @@ struct FolderState {
     id: StoreId,
     /// Records on the disk that the data is up to date. `None` if the data is not in doubt.
     confirm: Mutex<Option<Confirm>>,
+    /// Id of the leader that the other voters have confirmed, in the engine's type.
+    followed: Mutex<Option<Box<dyn Any + Send>>>,
     /// Folder that the cluster expects, if another member has asked for it.
     expected: Mutex<Option<StoreId>>,
     /// Space on the disk of the folder, if its log is known.
@@ -122,6 +135,7 @@ impl Folder {
         Self(Arc::new(FolderState {
             id,
             confirm: Mutex::new(confirm),
+            followed: Mutex::default(),
             expected: Mutex::default(),
             space: OnceLock::new(),
             ask: OnceLock::new(),
@@ -137,7 +151,7 @@ impl Folder {
         self.0.id
     }
 
-    /// Returns whether the folder was copied, and the member has not caught up with the leader yet.
+    /// Returns whether the folder was copied or damaged, and the member has not caught up yet.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
         lock(&self.0.confirm).is_some()
@@ -174,7 +188,8 @@ impl Folder {
     }
 
     /// Returns the reason why this member does not take part in elections, and what the operator can do.
-    pub(super) fn problem(&self, me: MemberId) -> Option<String> {
+    #[must_use]
+    pub fn problem(&self, me: MemberId) -> Option<String> {
         if let Some(expected) = *lock(&self.0.expected) {
             return Some(self.lost(me, expected));
         }
@@ -193,10 +208,106 @@ impl Folder {
         let voters = self.0.electorate.get();
         let voters: Vec<MemberId> =
             voters.map_or_else(Vec::new, |it| (it.voters)().into_keys().collect());
+        let consequence = if voters == [me] {
+            format!(
+                "does not lead alone: stop the node; if it is still the only member, confirm its \
+                 data with `node recover --force FILE`, where FILE is its configuration file; if \
+                 the cluster has other members, run `node member replace {me}`"
+            )
+        } else {
+            format!(
+                "elects a leader only if all of {voters:?} answer: start the others, or use \
+                 `node recover` if they are lost for ever"
+            )
+        };
         format!(
-            "the data folder of member {me} is a copy that may be outdated, so the member elects a leader only if all of {voters:?} answer: \
-             start the others, or use `node recover` if they are lost for ever"
+            "the data folder of member {me} is a copy that may be outdated, or has lost writes \
+             through damage, so the member {consequence}"
         )
+    }
+
+    fn report_doubt(&self) {
+        if let Some(electorate) = self.0.electorate.get()
+            && self.0.doubt_line.permits()
+        {
+            let problem = self.doubted(electorate.me);
+            tracing::warn!("{problem}");
+        }
+    }
+
+    /// Returns whether this member may start elections. A single voter elects itself without a
+    /// request, so that [`permits`](Self::permits) cannot stop it.
+    pub(super) fn may_campaign(
+        &self,
+        me: MemberId,
+        mut voters: impl Iterator<Item = MemberId>,
+    ) -> bool {
+        let may_campaign = !self.is_in_doubt() || voters.any(|id| id != me);
+        if !may_campaign {
+            self.report_doubt();
+        }
+        may_campaign
+    }
+
+    /// Checks that this member may accept requests of the leader with this vote.
+    ///
+    /// # Errors
+    /// Returns `UNAVAILABLE` if the folder is in doubt, and the leader may have a successor.
+    pub(super) async fn check_leader<C>(&self, vote: &VoteOf<C>) -> Result<()>
+    where
+        C: RaftTypeConfig<NodeId = u64>,
+    {
+        let is_followed = || {
+            let followed = lock(&self.0.followed);
+            let followed = followed
+                .as_ref()
+                .and_then(|it| it.downcast_ref::<LeaderIdOf<C>>());
+            followed == Some(vote.leader_id())
+        };
+        if !self.is_in_doubt() || is_followed() {
+            return Ok(());
+        }
+        // On a slow network, the leader cancels its heartbeat before the voters have answered. The
+        // task then completes the check for the next heartbeat.
+        let (folder, asked) = (self.clone(), vote.clone());
+        let _ = tokio::spawn(async move {
+            if folder.is_newest::<C>(&asked).await {
+                *lock(&folder.0.followed) = Some(Box::new(asked.leader_id().clone()));
+            }
+        })
+        .await;
+        if is_followed() {
+            return Ok(());
+        }
+        self.report_doubt();
+        Err(Status::unavailable(
+            "the data folder of this member may be outdated, and the other voters do not confirm \
+             the leader: start them",
+        ))
+    }
+
+    /// Returns whether a leader has a majority without this member, or no voter has a newer vote.
+    async fn is_newest<C>(&self, vote: &VoteOf<C>) -> bool
+    where
+        C: RaftTypeConfig<NodeId = u64>,
+    {
+        let (Some(_), Some(electorate)) = (self.0.ask.get(), self.0.electorate.get()) else {
+            // The application has not passed the folder to `Clients`.
+            return true;
+        };
+        let leader = vote.leader_id();
+        let request = lease_inquiry::<C>(electorate.me, leader);
+        let ballot = self.ask(*leader.node_id(), None, request).await;
+        // A leader that is in doubt rejects candidates for other reasons too.
+        let answer = ballot
+            .filter(|it| !it.is_in_doubt)
+            .map(|it| it.answer.message);
+        answer.is_some_and(|it| !it.vote_granted && it.vote == *vote)
+            || self
+                .all_voters::<C>(*leader.node_id(), |it| {
+                    it.vote.leader_id().term() <= leader.term()
+                })
+                .await
     }
 
     /// Returns whether this member may take part in an election, as the candidate or as a voter.
@@ -208,10 +319,8 @@ impl Folder {
             return true;
         }
         let is_permitted = self.all_agree(request).await;
-        if !is_permitted && self.0.doubt_line.permits() {
-            let me = self.0.electorate.get().map_or(0, |it| it.me);
-            let problem = self.doubted(me);
-            tracing::warn!("{problem}");
+        if !is_permitted {
+            self.report_doubt();
         }
         is_permitted
     }
@@ -221,26 +330,47 @@ impl Folder {
     where
         C: RaftTypeConfig<NodeId = u64>,
     {
-        let (Some(ask), Some(electorate)) = (self.0.ask.get(), self.0.electorate.get()) else {
+        let candidate = request.vote.leader_id();
+        self.all_voters::<C>(*candidate.node_id(), |voter| {
+            // A newer vote could be one that this member has granted and forgotten.
+            voter.last_log_id <= request.last_log_id && voter.vote.leader_id() <= candidate
+        })
+        .await
+    }
+
+    /// Returns whether all voters but this member and `except` answer, and meet a condition.
+    async fn all_voters<C>(
+        &self,
+        except: MemberId,
+        holds: impl Fn(&VoteResponse<C>) -> bool,
+    ) -> bool
+    where
+        C: RaftTypeConfig<NodeId = u64>,
+    {
+        let Some(electorate) = self.0.electorate.get() else {
             return false;
         };
         let me = electorate.me;
-        let candidate = *request.vote.leader_id().node_id();
         let others = (electorate.voters)().into_iter();
-        let others = others.filter(|(id, _)| *id != me && *id != candidate);
-        let answers = others.map(|(id, store)| async move {
-            let message = inquiry::<C>(me);
-            let message = encode(0, &WithStore { message, store }).ok()?;
-            let answer = ask(id, message, electorate.patience).await.ok()?;
-            decode::<WithStore<VoteResponse<C>>>(&answer).ok()
-        });
-        join_all(answers).await.into_iter().all(|answer| {
-            answer.is_some_and(|WithStore { message, .. }| {
-                // A newer vote could be one that this member has granted and forgotten.
-                message.last_log_id <= request.last_log_id
-                    && message.vote.leader_id() <= request.vote.leader_id()
-            })
-        })
+        let others = others.filter(|(id, _)| *id != me && *id != except);
+        let ballots = others.map(|(id, store)| self.ask(id, store, inquiry::<C>(me)));
+        let mut ballots = join_all(ballots).await.into_iter();
+        ballots.all(|ballot| ballot.is_some_and(|it| holds(&it.answer.message)))
+    }
+
+    /// Sends a pre-vote request. Returns `None` if the member does not answer.
+    async fn ask<C>(
+        &self,
+        id: MemberId,
+        store: Option<StoreId>,
+        message: VoteRequest<C>,
+    ) -> Option<Ballot<VoteResponse<C>>>
+    where
+        C: RaftTypeConfig<NodeId = u64>,
+    {
+        let (ask, electorate) = (self.0.ask.get()?, self.0.electorate.get()?);
+        let message = encode(0, &WithStore { message, store }).ok()?;
+        decode(&ask(id, message, electorate.patience).await.ok()?).ok()
     }
 
     /// Ends the doubt, because the member has caught up with the leader.
@@ -250,10 +380,10 @@ impl Folder {
             return;
         };
         match confirm.await {
-            Ok(()) => tracing::info!("the copied data folder is up to date"),
+            Ok(()) => tracing::info!("the data folder is up to date"),
             // The next start checks the folder again.
             Err(error) => {
-                tracing::warn!(error = %OneLine(&error), "the copied data folder is up to date, but this cannot be recorded")
+                tracing::warn!(error = %OneLine(&error), "the data folder is up to date, but this cannot be recorded")
             }
         }
     }
@@ -286,7 +416,7 @@ mod tests {
     };
 
     use blixard_rpc::Code;
-    use openraft::{LogId, type_config::alias::VoteOf};
+    use openraft::LogId;
 
     use super::*;
     use crate::openraft::Types;
@@ -350,8 +480,7 @@ mod tests {
             check(candidate, &voters, &and(((3, 30), (4, candidate))), true);
             check(candidate, &voters, &and(((3, 30), (4, 3))), false);
         }
-        // A single member, and a learner that does not know yet that it votes.
-        check(1, &[1], &[], true);
+        // A learner that does not know yet that it votes.
         check(2, &[2, 3], &[(3, same)], true);
         check(2, &[2, 3], &[], false);
     }

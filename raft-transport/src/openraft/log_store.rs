@@ -27,7 +27,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::{
     data_folder::{Identity, read},
-    disk::Space,
+    disk::{Mark, Space},
     format::{EntryPart, Part},
     log_tail::{SharedTail, Tail},
     log_writer::{self, COMMITTED, LOG, META, Op, PURGED, VOTE},
@@ -60,6 +60,7 @@ where
     pub(super) fn new(
         database: Database,
         identity: Identity,
+        mark: Option<Mark>,
         space: &Space,
         force: bool,
     ) -> io::Result<Self> {
@@ -75,7 +76,7 @@ where
         let (ops, receiver) = mpsc::channel();
         let thread = log_writer::spawn(
             Arc::clone(&database),
-            identity.file.clone(),
+            mark.filter(|_| force),
             tail.clone(),
             force,
             receiver,
@@ -100,8 +101,8 @@ where
         self.identity.store
     }
 
-    /// Returns whether the file of the log is a copy of the file that this member used before, for example from a backup. Its content may then
-    /// be outdated.
+    /// Returns whether the log may lack entries or a vote that this member has acknowledged. The
+    /// file is then a copy, for example from a backup, or has lost a transaction through damage.
     #[must_use]
     pub fn is_copy(&self) -> bool {
         self.is_copy.load(Ordering::Relaxed)

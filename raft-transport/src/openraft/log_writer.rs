@@ -1,4 +1,5 @@
-//! Writer thread of the log. It combines all waiting operations into one transaction, syncs the file once, and then reports the result.
+//! Writer thread of the log. It combines all waiting operations into one transaction, syncs the
+//! file and then its [`Mark`], and reports the result.
 //!
 //! A slow disk therefore leads to larger batches, not to longer queues.
 
@@ -9,10 +10,10 @@ use std::{
 };
 
 use openraft::{RaftTypeConfig, storage::IOFlushed};
-use redb::{Database, ReadableTable, StorageBackend, TableDefinition, WriteTransaction};
+use redb::{Database, ReadableTable, TableDefinition, WriteTransaction};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::{disk::DatabaseFile, log_tail::SharedTail, state::broken};
+use super::{disk::Mark, log_tail::SharedTail, state::broken};
 
 /// Operation of the writer. Operations are executed in order.
 pub(super) enum Op<C: RaftTypeConfig> {
@@ -44,17 +45,18 @@ pub(super) const PURGED: &str = "purged";
 pub(super) const STORE: &str = "store";
 pub(super) const MEMBER: &str = "member";
 pub(super) const ORIGIN: &str = "origin";
+pub(super) const TRANSACTIONS: &str = "transactions";
 
 pub(super) fn spawn<C: RaftTypeConfig>(
     database: Arc<Database>,
-    file: Option<DatabaseFile>,
+    mark: Option<Mark>,
     tail: SharedTail<C>,
     force: bool,
     ops: mpsc::Receiver<Op<C>>,
 ) -> io::Result<thread::JoinHandle<()>> {
     let writer = Writer {
         database,
-        file,
+        mark,
         tail,
         force,
         committed: None,
@@ -66,8 +68,8 @@ pub(super) fn spawn<C: RaftTypeConfig>(
 
 struct Writer<C: RaftTypeConfig> {
     database: Arc<Database>,
-    /// File of the database, unless it is kept in memory.
-    file: Option<DatabaseFile>,
+    /// `None` if the log is not synced to a file.
+    mark: Option<Mark>,
     tail: SharedTail<C>,
     force: bool,
     committed: Option<Option<Vec<u8>>>,
@@ -166,13 +168,12 @@ impl<C: RaftTypeConfig> Writer<C> {
             transaction
                 .set_durability(redb::Durability::None)
                 .map_err(broken)?;
-        } else if let Some(file) = &self.file {
-            // Syncs the file twice, and stores its free pages. Otherwise, redb reads the whole file when it opens it after a crash, which is fast
-            // enough for a small file.
-            transaction.set_quick_repair(file.len()? > QUICK_REPAIR_BYTES);
         }
         let flushed = self.steps(&transaction, steps)?;
         transaction.commit().map_err(broken)?;
+        if let Some(mark) = &mut self.mark {
+            mark.advance()?;
+        }
         Ok(flushed)
     }
 
@@ -183,6 +184,11 @@ impl<C: RaftTypeConfig> Writer<C> {
     ) -> io::Result<Option<u64>> {
         let mut log = transaction.open_table(LOG).map_err(broken)?;
         let mut meta = transaction.open_table(META).map_err(broken)?;
+        if let Some(mark) = &self.mark {
+            let count = postcard::to_stdvec(&mark.next_count()).map_err(broken)?;
+            meta.insert(TRANSACTIONS, count.as_slice())
+                .map_err(broken)?;
+        }
         let mut flushed = None;
         for step in steps {
             match step {
@@ -264,8 +270,6 @@ impl<C: RaftTypeConfig> Op<C> {
     }
 }
 
-/// Size of the file above which it can be opened without reading it completely, also after a crash.
-const QUICK_REPAIR_BYTES: u64 = 128 * 1024 * 1024;
 /// Maximum size and maximum number of operations of one transaction.
 const BATCH_BYTES: usize = 16 * 1024 * 1024;
 const BATCH_OPS: usize = 4096;

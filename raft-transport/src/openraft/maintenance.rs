@@ -35,13 +35,15 @@ where
     /// - The transport learns the members whose [`MemberInfo`] has the field `key`, and forgets them when they are removed. It keeps the
     ///   members that it knows now, for example from a configuration file.
     /// - The leader adds the missing ids of data folders to the membership.
-    /// - A member whose data folder is a copy gets all its rights back when it has caught up.
+    /// - A member whose data folder is in doubt does not elect itself as the only voter, and gets
+    ///   all its rights back when it has caught up.
     /// - A member that replaces a lost one starts no election while it reads old log entries.
     ///
     /// # Cancel safety
     /// Dropping the future stops the maintenance. The engine continues.
     pub async fn maintain(self) {
-        join(self.end_doubt(), self.follow()).await;
+        let is_sure = !self.folder.as_ref().is_some_and(Folder::is_in_doubt);
+        join(self.end_doubt(), self.follow(is_sure.then_some(true))).await;
     }
 
     /// Waits until this member has an entry that the leader has committed in its own term, and thus all entries that were committed before.
@@ -59,7 +61,7 @@ where
                 let of_this_term = committed.filter(|it| it.leader_id == leader);
                 now.vote.is_committed()
                     && of_this_term.is_some()
-                    && now.local_committed.as_ref() >= of_this_term
+                    && now.last_applied.as_ref() >= of_this_term
             };
             if has_all {
                 folder.confirm().await;
@@ -71,17 +73,20 @@ where
         }
     }
 
-    async fn follow(&self) {
+    /// `may_elect` is `None` if the application may have disabled elections because of a doubt.
+    async fn follow(&self, mut may_elect: Option<bool>) {
         let mut changes = self.raft.server_metrics();
         let mut members = FollowedMembers::new(&self.transport);
-        let mut may_elect = true;
         loop {
             let metrics = self.metrics();
+            let voters = metrics.membership_config.voter_ids();
+            let folder = self.folder.as_ref();
+            let may_campaign = folder.is_none_or(|it| it.may_campaign(metrics.id, voters));
             // A member that replaces a lost one reads the log from the beginning. In the membership of an old entry, it could be a majority on
             // its own. Such an entry names the lost folder.
-            if may_elect != self.is_named(&metrics) {
-                may_elect = !may_elect;
-                self.raft.runtime_config().elect(may_elect);
+            let elects = may_campaign && self.is_named(&metrics);
+            if may_elect.replace(elects) != Some(elects) {
+                self.raft.runtime_config().elect(elects);
             }
             // While this member is behind, the membership may contain old addresses and keys.
             let is_current = metrics.cluster_committed.is_none()
@@ -93,7 +98,7 @@ where
                 Some(folder) => self.add_missing_stores(folder, &metrics).await,
                 None => true,
             };
-            let changed = if is_current && is_complete {
+            let changed = if is_current && is_complete && may_campaign {
                 changes.changed().await
             } else {
                 timeout(RETRY, changes.changed()).await.unwrap_or(Ok(()))

@@ -66,8 +66,9 @@ impl StoreOptions {
 
 /// Opens the log and the state machine of a member in `folder`, and creates the files if the folder is new.
 ///
-/// The folder contains `log.redb`, `state.redb` and `snapshots/`, and belongs to a single member. It can be opened again after a crash at
-/// any time. Other users lose their access to the folder.
+/// The folder contains `log.redb`, `log-*.mark`, `state.redb` and `snapshots/`, and belongs to a
+/// single member. It can be opened again after a crash at any time. The function reads all data to
+/// verify its checksums. Other users lose their access to the folder.
 ///
 /// # Errors
 ///
@@ -81,23 +82,23 @@ pub fn open<M: Machine>(
     let folder = folder.as_ref();
     redb_recovery::own_folder(folder)?;
     let space = Space::default();
-    let (log, state, identity) = if options.durability == Durability::Memory {
+    let (log, state, identity, mark) = if options.durability == Durability::Memory {
         let database = || {
             let mut builder = Database::builder();
             builder.set_cache_size(options.cache_bytes);
             builder.create_with_backend(InMemoryBackend::new())
         };
         let (log, state) = (database().map_err(broken)?, database().map_err(broken)?);
-        (log, state, Identity::in_memory())
+        (log, state, Identity::in_memory(), None)
     } else {
         let member = options.member.as_ref();
         let opened = DataFolder::open(folder, member, options.cache_bytes, &space)?;
-        opened.accept()?;
-        (opened.log, opened.state, opened.identity)
+        let mark = opened.accept()?;
+        (opened.log, opened.state, opened.identity, Some(mark))
     };
     let force = options.durability == Durability::Fsync;
     Ok((
-        LogStore::new(log, identity, &space, force)?,
+        LogStore::new(log, identity, mark, &space, force)?,
         StateStore::new(state, folder.join("snapshots"), machine, &space)?,
     ))
 }

@@ -129,6 +129,13 @@ pub(super) fn inspect<M: Machine>(path: &Path, id: u64, info: MemberInfo) -> io:
 }
 
 impl Recovery {
+    /// Returns whether the folder may be outdated, because it was copied or damaged. The member then
+    /// does not count towards a majority, and does not lead alone before [`finish`](Self::finish).
+    #[must_use]
+    pub const fn is_in_doubt(&self) -> bool {
+        self.folder.identity.is_copy
+    }
+
     /// Turns the folder into a cluster that consists of this member alone. Keeps all entries of the log.
     ///
     /// The folder gets a new id, which the function returns, so that former members cannot send requests to this one.

@@ -129,17 +129,6 @@ impl SnapshotFile {
         self.read(|_, _| Ok(()))
     }
 
-    /// Checks the start and the end of the file, which is enough to detect a truncated or empty file.
-    pub(super) fn check_ends(&self) -> io::Result<()> {
-        Reader::new(self)?.head()?;
-        let mut end = [0; size_of::<u32>()];
-        self.read_at(&mut end, self.len_bytes()?.saturating_sub(END_BYTES))?;
-        if end != END.to_be_bytes() {
-            return Err(invalid("the snapshot is damaged: it ends too early"));
-        }
-        Ok(())
-    }
-
     /// Calls `each` for every pair. The pairs are valid only if this method succeeds, because the checksum is verified at the end.
     ///
     /// # Errors
@@ -235,9 +224,6 @@ impl<W: Write> SnapshotEncoder<W> {
         self.out.write_all(bytes)
     }
 }
-
-/// Size of the end marker and of the checksum.
-const END_BYTES: u64 = (size_of::<u32>() + blake3::OUT_LEN) as u64;
 
 /// Renames a file that is already synced, and syncs the new name.
 pub(super) fn put_in_place(from: &Path, to: &Path) -> io::Result<()> {
@@ -445,11 +431,11 @@ mod tests {
             let path = folder.join("damaged");
             fs::write(&path, damaged).unwrap();
             let snapshot = SnapshotFile::open(&path).unwrap();
-            snapshot.check_ends().unwrap_err();
+            snapshot.verify().unwrap_err();
         }
         SnapshotFile::open(folder.join("snapshot"))
             .unwrap()
-            .check_ends()
+            .verify()
             .unwrap();
         let mut longer = whole.clone();
         longer.push(0);

@@ -256,10 +256,7 @@ impl<M: Machine> Inner<M> {
         let mut transaction = self.database.begin_write().map_err(broken)?;
         let sync = self.unsynced.load(Ordering::Relaxed) + count >= FLUSH_ENTRIES
             || self.unsynced_bytes.load(Ordering::Relaxed) >= FLUSH_BYTES;
-        if sync {
-            // Stores the free pages too. Otherwise, redb reads the whole file when it opens it after a crash.
-            transaction.set_quick_repair(true);
-        } else {
+        if !sync {
             transaction
                 .set_durability(redb::Durability::None)
                 .map_err(broken)?;
@@ -303,8 +300,7 @@ impl<M: Machine> Inner<M> {
 
     /// Syncs all applied entries to the disk.
     fn sync(&self) -> io::Result<()> {
-        let mut transaction = self.database.begin_write().map_err(broken)?;
-        transaction.set_quick_repair(true);
+        let transaction = self.database.begin_write().map_err(broken)?;
         transaction.commit().map_err(broken)?;
         self.synced();
         Ok(())
@@ -344,8 +340,7 @@ impl<M: Machine> Inner<M> {
     /// snapshot again.
     fn install(&self, meta: &engine::SnapshotMeta, snapshot: &SnapshotFile) -> io::Result<()> {
         let place = self.place(meta);
-        let mut transaction = self.database.begin_write().map_err(broken)?;
-        transaction.set_quick_repair(true);
+        let transaction = self.database.begin_write().map_err(broken)?;
         transaction.delete_table(STATE).map_err(broken)?;
         {
             let mut state = transaction.open_table(STATE).map_err(broken)?;

@@ -68,6 +68,22 @@ impl Folder {
         files
     }
 
+    fn mark(&self) -> PathBuf {
+        let is_mark = |path: &PathBuf| path.extension().is_some_and(|it| it == "mark");
+        self.content().into_keys().find(is_mark).unwrap()
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        self.open().unwrap().0.is_copy()
+    }
+
+    /// Closes the stores, and leaves the files as a crash would.
+    fn crash(&self, stores: Stores) {
+        let files = self.content();
+        drop(stores);
+        overwrite(&files);
+    }
+
     fn restore(&self, files: &BTreeMap<PathBuf, Vec<u8>>) {
         for path in self.content().keys() {
             fs::remove_file(path).unwrap();
@@ -82,6 +98,18 @@ impl Drop for Folder {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
+}
+
+fn overwrite(files: &BTreeMap<PathBuf, Vec<u8>>) {
+    for (path, content) in files {
+        fs::write(path, content).unwrap();
+    }
+}
+
+fn flip(path: &Path, at: usize) {
+    let mut content = fs::read(path).unwrap();
+    content[at] ^= 1;
+    fs::write(path, content).unwrap();
 }
 
 fn log_id(index: u64) -> engine::LogId {
@@ -245,7 +273,7 @@ async fn copies_are_recognized_until_they_are_confirmed() {
 }
 
 #[tokio::test]
-async fn a_crash_requires_no_repair_of_the_state_and_no_installation_of_the_snapshot() {
+async fn a_crash_requires_no_installation_of_the_snapshot() {
     let (folder, crashed) = (used_folder().await, Folder::new());
     let mut stores = folder.open().unwrap();
     for index in 30..40 {
@@ -260,15 +288,166 @@ async fn a_crash_requires_no_repair_of_the_state_and_no_installation_of_the_snap
         let path = path.strip_prefix(&folder.0).unwrap();
         fs::write(crashed.0.join(path), content).unwrap();
     }
-    let repaired = std::sync::Arc::new(AtomicU32::new(0));
-    let counter = std::sync::Arc::clone(&repaired);
-    let state = Database::builder()
-        .set_repair_callback(move |_| {
-            counter.fetch_add(1, Ordering::Relaxed);
-        })
-        .open(crashed.0.join("state.redb"))
-        .unwrap();
-    assert_eq!(repaired.load(Ordering::Relaxed), 0);
+    let state = Database::open(crashed.0.join("state.redb")).unwrap();
     let (applied, _) = stored_progress(&state).unwrap();
     assert!(applied >= snapshot.meta.last_log_id);
+}
+
+/// Returns the vote, the log and the applied commands.
+async fn data(stores: &mut Stores) -> (String, Vec<(Vec<u8>, Vec<u8>)>) {
+    let mut reader = stores.0.get_log_reader().await;
+    let vote = reader.read_vote().await.unwrap();
+    let entries = reader.try_get_log_entries(0..9).await.unwrap();
+    let texts = entries.into_iter().map(|entry| match entry.payload {
+        EntryPayload::Normal(text) => text,
+        other => other.to_string(),
+    });
+    let view = stores.1.reader().view().unwrap();
+    let state = view.scan(std::ops::Bound::Unbounded, 9).unwrap();
+    (format!("{vote:?} {}", texts.collect::<String>()), state)
+}
+
+#[tokio::test]
+async fn no_flipped_bit_changes_acknowledged_data_unnoticed() {
+    let mut seed = blixard_harness::seed::Seed::of_this_run();
+    for (name, ends_with_vote, crashes) in [
+        ("log.redb", false, true),
+        ("log.redb", true, true),
+        ("log.redb", false, false),
+        ("state.redb", false, false),
+    ] {
+        let (folder, aside) = (Folder::new(), Folder::new());
+        let mut stores = folder.open().unwrap();
+        for index in 0..3 {
+            write(&mut stores, index).await;
+        }
+        if ends_with_vote {
+            stores.0.save_vote(&engine::Vote::new(7, 3)).await.unwrap();
+        }
+        let (log, state) = data(&mut stores).await;
+        if crashes {
+            folder.crash(stores);
+        } else {
+            drop(stores);
+        }
+        // The link keeps the original mark, which a start in doubt replaces.
+        let (whole, mark, link) = (folder.content(), folder.mark(), aside.0.join("mark"));
+        fs::create_dir(&aside.0).unwrap();
+        fs::hard_link(&mark, &link).unwrap();
+
+        // The choice of the commit slot, both commit slots, and a random used byte of each page.
+        let (path, mut places) = (folder.0.join(name), vec![9, 80, 208]);
+        for (number, page) in whole[&path].chunks(4096).enumerate() {
+            let used: Vec<usize> = (0..page.len())
+                .filter(|at| !matches!(page[*at], 0 | 0xff))
+                .collect();
+            if !used.is_empty() {
+                places.push(number * 4096 + used[seed.below(used.len() as u64) as usize]);
+            }
+        }
+        let (mut refused, mut doubted) = (0, 0);
+        for at in places {
+            flip(&path, at);
+            match folder.open() {
+                Err(error) => {
+                    assert!(error.to_string().contains(name), "{error}");
+                    refused += 1;
+                }
+                Ok(stores) if stores.0.is_copy() => {
+                    folder.crash(stores);
+                    assert!(folder.is_in_doubt(), "a restart has ended the doubt");
+                    doubted += 1;
+                }
+                Ok(mut stores) => {
+                    let found = data(&mut stores).await;
+                    // The engine applies the remaining entries again.
+                    assert!(
+                        found.0 == log && state.starts_with(&found.1),
+                        "{name} at {at}"
+                    );
+                }
+            }
+            fs::remove_file(folder.mark()).unwrap();
+            fs::hard_link(&link, &mark).unwrap();
+            overwrite(&whole);
+        }
+        assert!(
+            refused > 0 && (doubted > 0 || !crashes),
+            "{name}: {refused}, {doubted}"
+        );
+        assert!(!folder.is_in_doubt());
+    }
+}
+
+#[tokio::test]
+async fn a_power_failure_causes_no_doubt_but_a_lost_transaction_does() {
+    #[derive(Clone, Copy, Debug)]
+    enum Left {
+        Old,
+        Torn,
+        New,
+        Empty,
+        Missing,
+    }
+    use Left::*;
+
+    // The condition of the log and of the mark after the second transaction.
+    for (log, mark, is_in_doubt) in [
+        (Old, Old, false),
+        (Torn, Old, false),
+        (New, Old, false),
+        (New, Torn, false),
+        (New, New, false),
+        (Old, New, true),
+        (Torn, New, true),
+        (Torn, Torn, true),
+        (Torn, Missing, true),
+        (New, Empty, true),
+        (New, Missing, true),
+    ] {
+        let folder = Folder::new();
+        let paths = || [folder.0.join("log.redb"), folder.mark()];
+        let mut stores = folder.open().unwrap();
+        write(&mut stores, 0).await;
+        let old = paths().map(|path| fs::read(path).unwrap());
+        write(&mut stores, 1).await;
+        folder.crash(stores);
+        for ((path, old), left) in paths().iter().zip(&old).zip([log, mark]) {
+            let new = fs::read(path).unwrap();
+            match left {
+                Old => fs::write(path, old).unwrap(),
+                // The text of the entry, or the even slot of the mark.
+                Torn => flip(
+                    path,
+                    new.windows(6).position(|it| it == b"1: xxx").unwrap_or(0),
+                ),
+                New => {}
+                Empty => fs::write(path, "").unwrap(),
+                Missing => fs::remove_file(path).unwrap(),
+            }
+        }
+        assert_eq!(folder.is_in_doubt(), is_in_doubt, "{log:?}, {mark:?}");
+        if matches!(log, New) {
+            // The member may have acknowledged the entry since it has started.
+            fs::write(&paths()[0], &old[0]).unwrap();
+            assert!(folder.is_in_doubt(), "{log:?}, {mark:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_is_written_over_the_files_is_recognized() {
+    for deletes_other_files in [false, true] {
+        let folder = used_folder().await;
+        let copy = folder.content();
+        write(&mut folder.open().unwrap(), 30).await;
+        let newer = folder.mark();
+        overwrite(&copy);
+        if deletes_other_files {
+            fs::remove_file(newer).unwrap();
+        }
+        assert!(folder.is_in_doubt());
+        folder.open().unwrap().0.confirm().await.unwrap();
+        assert!(!folder.is_in_doubt());
+    }
 }

@@ -14,7 +14,7 @@ use std::{
 use blixard_services::{paced_file::SYNC_BYTES, redb_recovery};
 use redb::{BackendError, StorageBackend, backends::FileBackend};
 
-use super::{rewrites::Rewrites, space::Space};
+use super::space::Space;
 use crate::state::lock;
 
 /// Storage of a redb database in a file.
@@ -29,7 +29,6 @@ struct Inner {
     path: PathBuf,
     file: FileBackend,
     space: Space,
-    rewrites: Rewrites,
     is_accepted: AtomicBool,
     /// Number of bytes written since the last sync.
     unsynced_bytes: AtomicUsize,
@@ -63,7 +62,6 @@ impl DatabaseFile {
             path: path.to_owned(),
             file: FileBackend::new(file).map_err(io::Error::other)?,
             space: space.clone(),
-            rewrites: Rewrites::default(),
             is_accepted: AtomicBool::new(false),
             unsynced_bytes: AtomicUsize::new(0),
             changes: Mutex::new(changes),
@@ -96,11 +94,6 @@ impl DatabaseFile {
 
 impl Inner {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.rewrites
-            .write(offset, data, |offset, data| self.write_part(offset, data))
-    }
-
-    fn write_part(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.space
             .write(&self.path, || self.file.write(offset, data))?;
         // A large transaction is synced at short intervals, as in `PacedFile`.
@@ -118,7 +111,6 @@ impl Inner {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.rewrites.clear();
         self.space.write(&self.path, || self.file.set_len(length))
     }
 }

@@ -13,6 +13,12 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
+    /// Matches no file, so that a log which records this value counts as a copy.
+    pub(crate) const NOWHERE: Self = Self {
+        created: None,
+        inode: u64::MAX,
+    };
+
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
         let found = fs::metadata(path)?;
         let created = found.created().ok();

@@ -3,6 +3,7 @@
 use std::{
     fmt,
     sync::{Mutex, atomic::AtomicU64},
+    time::Duration,
 };
 
 use openraft::{EntryPayload, Vote, impls, storage::RaftLogStorageExt, vote::RaftLeaderIdExt};
@@ -16,7 +17,13 @@ type C = Types<Nothing>;
 type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
 
 fn new_store(database: Database) -> io::Result<LogStore<C>> {
-    LogStore::new(database, Identity::in_memory(), &Space::default(), true)
+    LogStore::new(
+        database,
+        Identity::in_memory(),
+        None,
+        &Space::default(),
+        true,
+    )
 }
 
 fn log_id(term: u64, index: u64) -> LogIdOf<C> {
@@ -36,6 +43,8 @@ struct Contents {
     now: Vec<u8>,
     synced: Vec<u8>,
     syncs: u64,
+    /// Makes syncs wait.
+    is_stalled: bool,
 }
 
 impl Disk {
@@ -45,7 +54,7 @@ impl Disk {
         Self(Arc::new(Mutex::new(Contents {
             now: contents.synced.clone(),
             synced: contents.synced.clone(),
-            syncs: 0,
+            ..Contents::default()
         })))
     }
 
@@ -80,6 +89,9 @@ impl StorageBackend for Disk {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        while self.0.lock().unwrap().is_stalled {
+            thread::sleep(Duration::from_millis(1));
+        }
         let mut contents = self.0.lock().unwrap();
         contents.synced = contents.now.clone();
         contents.syncs += 1;
@@ -339,4 +351,71 @@ async fn a_read_is_limited_and_has_no_gaps() {
         [30, 31, 32],
         "no hole after a cut"
     );
+}
+
+#[tokio::test]
+async fn a_snapshot_is_acknowledged_only_when_its_entries_are_on_the_disk() {
+    use openraft::{Config, Raft, raft::AppendEntriesRequest};
+
+    use crate::{
+        Engine as _, Network, ReceivedSnapshot, Transport, TransportConfig,
+        openraft::{
+            Clients, OpenRaft, StoreOptions, codec, format::engine, open,
+            snapshot_file::SnapshotWriter,
+        },
+        snapshot::TemporaryFile,
+    };
+
+    let (folder, disk) = (
+        blixard_harness::folder::Folder::new("flush"),
+        Disk::default(),
+    );
+    let (_, state) = open(folder.path(), Nothing, &StoreOptions::default()).unwrap();
+    let mut config = TransportConfig::new("flush", 2);
+    config.snapshot.directory = folder.path().join("incoming");
+    let network = Network::new().custom(|_, _| unreachable!("a learner calls no member"));
+    let clients = Clients::new(Transport::new(config, network).unwrap());
+    let config = Arc::new(Config::default().validate().unwrap());
+    let raft = Raft::new(2, config, clients, disk.store(), state)
+        .await
+        .unwrap();
+    let inbound = OpenRaft::new();
+    inbound.set(raft.clone());
+
+    let (vote, last) = (Vote::new_committed(1, 1), Some(log_id(1, 1)));
+    let append = |index: u64| AppendEntriesRequest::<C> {
+        vote,
+        prev_log_id: index.checked_sub(1).map(|index| log_id(1, index)),
+        entries: vec![entry(1, index, "x")],
+        leader_commit: Some(log_id(1, index)),
+    };
+    let meta = engine::SnapshotMeta {
+        last_log_id: last,
+        last_membership: engine::StoredMembership::default(),
+    };
+    let writer = SnapshotWriter::create(folder.path().join("tmp"), &Part(&meta)).unwrap();
+    let snapshot = writer.finish(&folder.path().join("received")).unwrap();
+    let (id, length) = (snapshot.id().unwrap(), snapshot.len_bytes().unwrap());
+    let file = TemporaryFile::open_unused(snapshot.path().to_owned()).unwrap();
+    let head = codec::encode(1, &(&vote, &meta)).unwrap();
+    let received = ReceivedSnapshot::new(id, 1, head.payload, length, file);
+
+    raft.append_entries(append(0)).await.unwrap();
+    disk.0.lock().unwrap().is_stalled = true;
+    let (appended, is_early) = tokio::join!(raft.append_entries(append(1)), async {
+        let wait = raft.wait(None);
+        wait.metrics(|it| it.local_committed == last, "committed")
+            .await
+            .unwrap();
+        let mut answer = Box::pin(inbound.snapshot(1, received));
+        let early = tokio::time::timeout(Duration::from_secs(1), &mut answer).await;
+        disk.0.lock().unwrap().is_stalled = false;
+        if early.is_err() {
+            answer.await.unwrap();
+        }
+        early.is_ok()
+    });
+    appended.unwrap();
+    assert!(!is_early, "the snapshot was acknowledged before the sync");
+    raft.shutdown().await.unwrap();
 }
