@@ -99,14 +99,23 @@ async fn with_current_members(folder: &Path) -> Result<Admin, Failure> {
     let admin = Admin::preferring(Prefer::Grpc, folder).await?;
     let list = async { admin.cluster().await.ok()?.list().await.ok() };
     let list = timeout(MEMBERS_PATIENCE, list).await.ok().flatten();
-    let Some(list) = list.filter(|it| it.leader.is_some()) else {
+    let Some(list) = list else {
         return Ok(admin);
     };
     let members = list
         .members
         .iter()
         .filter(|it| it.status != MemberStatus::Joined);
-    if members.map(|it| &it.id).eq(admin.channels.keys())
+    let ids = members.map(|it| &it.id);
+    // If most known members are missing, they may be down while a node with old data answers. Only
+    // `member ls` accepts such a list.
+    let kept = ids
+        .clone()
+        .filter(|id| admin.channels.contains_key(id))
+        .count();
+    if ids.eq(admin.channels.keys())
+        || kept * 2 < admin.channels.len()
+        || !admin.trusts(&list).await
         || write_members(folder, &list.members).is_err()
     {
         return Ok(admin);

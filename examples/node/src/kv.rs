@@ -103,7 +103,9 @@ impl KvHost {
                     return Err(Status::unavailable("this node stops: call another member"));
                 }
                 Err(KvError::NotLeader { .. }) => {
-                    "a majority of the members must run and reach each other".to_owned()
+                    self.replica.folder_problem().unwrap_or_else(|| {
+                        "a majority of the members must run and reach each other".to_owned()
+                    })
                 }
                 Err(KvError::Other(status))
                     if !status.was_accepted() || is_read && status.code() == Code::Unavailable =>

@@ -1,17 +1,19 @@
-//! Recovers a cluster that has lost a majority of its members for ever.
+//! Recovers a cluster that has lost a majority of its members for ever, and confirms the copied
+//! data folder of a single member.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
     path::Path,
 };
 
-use blixard_raft_cluster::{kv::Kv, node::Failure};
+use blixard_raft_cluster::{kv::Kv, layout::Layout, node::Failure};
 use blixard_raft_transport::openraft::{MemberInfo, Recovery, recover};
 use blixard_rpc::status::OneLine;
 use blixard_services::status::{NodeStatus as _, NodeStatusClient};
 use tokio::task::JoinSet;
 
 use crate::{
+    command::default_folder,
     config::{MemberSettings, NodeConfig},
     dialler::Dialler,
     status::patience,
@@ -35,8 +37,22 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
     let members: Vec<_> = members.map(|(id, info, _)| (*id, info.clone())).collect();
     let alive = alive(&config, &members).await?;
     println!("{}", report(id, &recovery, &voters, &alive));
-    let with_this_node = 1 + alive.iter().filter(|it| voters.contains(it)).count();
-    if with_this_node * 2 > voters.len() {
+    let running_voters = alive.iter().filter(|it| voters.contains(it)).count();
+    if recovery.is_in_doubt() {
+        // The voters in the folder may be outdated, so any running node can belong to a majority.
+        if !alive.is_empty() {
+            return Err(format!(
+                "the data of node {id} may be outdated, and the nodes {alive:?} run and have data: \
+                 start all nodes, or use `node member replace {id}`; if their majority is lost for \
+                 ever, stop them, and recover the node with the most entries; nothing was changed"
+            )
+            .into());
+        }
+        println!(
+            "The data is a copy, or has lost writes through damage. If nodes have joined that it \
+             does not know, use `node member replace {id}`: a recovery would split the cluster."
+        );
+    } else if (running_voters + 1) * 2 > voters.len() {
         return Err(format!(
             "node {id} and the running nodes {alive:?} are a majority of {voters:?}: start node {id}, and nothing is lost"
         )
@@ -74,11 +90,18 @@ fn report(id: u64, recovery: &Recovery, voters: &[u64], alive: &[u64]) -> String
     .join("\n")
 }
 
-/// Returns the ids of the other members that run and have data.
+/// Returns the ids of the other members that run and have data. Old data and the configuration of
+/// the first node lack the members that have joined later, so the lists of clients are used too.
 pub(crate) async fn alive(
     config: &NodeConfig,
     members: &[(u64, MemberInfo)],
 ) -> Result<Vec<u64>, Failure> {
+    let mut members = members.to_vec();
+    for member in listed(config) {
+        if members.iter().all(|(id, _)| *id != member.id) {
+            members.push((member.id, member.info()));
+        }
+    }
     let endpoint = if config.needs_iroh() {
         // Any port, because the port of the node may still be in use.
         let mut builder = config.runner.iroh.builder()?.clear_ip_transports();
@@ -114,4 +137,28 @@ pub(crate) async fn alive(
         endpoint.close().await;
     }
     Ok(alive)
+}
+
+/// Returns the members in the configuration, and in the folders of clients on this machine.
+fn listed(config: &NodeConfig) -> Vec<MemberSettings> {
+    let own = config.members.iter().find(|it| it.id == config.node.id);
+    let folders = [default_folder(), config.authority_folder()];
+    let mut members = Vec::new();
+    for layout in folders.iter().flat_map(|folder| Layout::open(folder)) {
+        // A folder that does not list this node can belong to another cluster.
+        if layout
+            .members
+            .iter()
+            .any(|it| own.is_some_and(|own| own.key == it.key))
+        {
+            members.extend(layout.members.iter().map(|it| MemberSettings {
+                id: it.id,
+                key: it.key,
+                iroh: Some(it.iroh).filter(|address| address.port() != 0),
+                grpc: Some(layout.url(it)),
+            }));
+        }
+    }
+    members.extend(config.members.iter().cloned());
+    members
 }

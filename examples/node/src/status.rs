@@ -17,7 +17,7 @@ use blixard_rpc::{
     },
 };
 use blixard_services::{
-    cluster::ClusterAdminClient,
+    cluster::{ClusterAdminClient, ListResponse},
     node::{NodeHealth, NodeHealthClient},
     status::{NodeStatus, NodeStatusClient},
 };
@@ -89,6 +89,23 @@ impl Admin {
             }
         }
         without_leader.ok_or_else(|| format!("no member of the cluster responds:{problems}").into())
+    }
+
+    /// Returns whether a list may replace the members that this client knows. The list must come
+    /// from a leader, and no member that it omits may lead: a node with old data lists old members.
+    pub async fn trusts(&self, list: &ListResponse) -> bool {
+        if list.leader.is_none() {
+            return false;
+        }
+        let mut asked = JoinSet::new();
+        for (id, channel) in &self.channels {
+            if list.members.iter().all(|it| it.id != *id) {
+                let status = NodeStatusClient::new(channel.clone()).with(patience());
+                asked.spawn(async move { status.cluster().await });
+            }
+        }
+        let mut omitted = asked.join_all().await.into_iter().flatten();
+        omitted.all(|it| it.leader != Some(it.id))
     }
 
     /// Closes the connections.
