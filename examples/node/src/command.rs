@@ -101,6 +101,7 @@ pub enum NodeCommand {
     /// Continues with a single node after a majority of the nodes was lost for ever
     ///
     /// The node must be stopped. Without --force, the command only prints what may be lost. Choose the node that has the most entries.
+    /// The command also confirms the copied or damaged data folder of a cluster that has one node.
     #[command(after_help = "Examples:\n  blixard node recover demo/node-1.toml")]
     Recover {
         /// Configuration file of the node

@@ -22,7 +22,9 @@ pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
     if list.leader.is_none() {
         eprintln!("the cluster has no leader; the list may be outdated");
     }
-    if let Err(error) = files::write_members(folder, &list.members) {
+    if admin.trusts(&list).await
+        && let Err(error) = files::write_members(folder, &list.members)
+    {
         eprintln!(
             "the list of nodes in {} cannot be updated: {error}",
             folder.display()
