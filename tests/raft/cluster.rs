@@ -9,23 +9,27 @@
 //! Short rounds run with all tests. `just raft 200` runs 200 rounds, each with a random selection of all faults.
 //! `BLIXARD_SEED=.. just raft 1` repeats one of them. `RAFT_FAULTS=Damaged just raft` injects only the faults whose names
 //! begin with this word. Network faults and full disks need Linux namespaces. Where namespaces are not permitted, these
-//! tests report that they were skipped.
+//! tests report that they were skipped. One round in four uses whole nodes that have joined with
+//! tokens.
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
 mod data;
 mod fault;
 mod folders;
+mod grown;
 mod history;
 mod linearizable;
 mod space;
 
 use std::{
     env, io,
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use blixard_node::status::Admin;
 use blixard_raft_cluster::{
     api::{Node, NodeStatus},
     client::Client,
@@ -52,12 +56,29 @@ async fn no_acknowledged_write_is_lost_with_bad_files_and_clocks() {
     round(&mut cluster, &Fault::OF_MACHINES, &mut Seed::of_this_run()).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_acknowledged_write_is_lost_in_a_grown_cluster() {
+    let mut cluster = Cluster::grow().await;
+    round(&mut cluster, &Fault::OF_GROWN, &mut Seed::of_this_run()).await;
+}
+
 #[test]
 fn no_acknowledged_write_is_lost_in_a_bad_network() {
     let test = "no_acknowledged_write_is_lost_in_a_bad_network";
     in_space(test, async |space| {
         let mut cluster = Cluster::start(Some(space)).await;
         round(&mut cluster, &Fault::OF_NETWORKS, &mut Seed::of_this_run()).await;
+    });
+}
+
+#[test]
+fn a_forgotten_vote_gives_no_majority_to_a_former_leader() {
+    let test = "a_forgotten_vote_gives_no_majority_to_a_former_leader";
+    in_space(test, async |space| {
+        let (mut cluster, mut seed) = (Cluster::start(Some(space)).await, Seed::of_this_run());
+        cluster.caught_up().await;
+        let injected = cluster.inject(Fault::ForgottenVote, &mut seed);
+        timeout(PATIENCE, injected).await.unwrap();
     });
 }
 
@@ -73,10 +94,14 @@ fn random_faults_lose_no_acknowledged_write() {
             &Fault::OF_NETWORKS,
             &Fault::OF_MACHINES,
             &Fault::OF_FILES,
+            &[Fault::ForgottenVote],
         ];
-        let mut all = all.concat();
+        let of_grown = [&Fault::OF_PROCESSES[..], &Fault::OF_GROWN, &Fault::OF_FILES];
         let names = env::var("RAFT_FAULTS").unwrap_or_default();
-        all.retain(|fault| format!("{fault:?}").starts_with(&names) && fault.is_possible());
+        let [all, of_grown] = [all.concat(), of_grown.concat()].map(|mut faults| {
+            faults.retain(|fault| format!("{fault:?}").starts_with(&names) && fault.is_possible());
+            faults
+        });
         for number in 1..=rounds {
             // A single round uses the seed directly, so that a round of a long run can be repeated alone.
             let mut seed = if rounds == 1 {
@@ -85,10 +110,16 @@ fn random_faults_lose_no_acknowledged_write() {
                 seeds.branch()
             };
             println!("round {number} of {rounds}: {seed:?}");
+            let is_grown = all.is_empty() || !of_grown.is_empty() && seed.below(4) == 0;
+            let all = if is_grown { &of_grown } else { &all };
             let faults: Vec<Fault> = (0..FAULTS)
                 .map(|_| all[seed.below(all.len() as u64) as usize])
                 .collect();
-            let mut cluster = Cluster::start(Some(space)).await;
+            let mut cluster = if is_grown {
+                Cluster::grow().await
+            } else {
+                Cluster::start(Some(space)).await
+            };
             cluster.is_random = true;
             round(&mut cluster, &faults, &mut seed).await;
             // The next cluster has the same addresses.
@@ -159,6 +190,8 @@ struct Cluster<'a> {
     copied: Option<u64>,
     /// Whether the round is one of many, in which some faults last longer.
     is_random: bool,
+    /// The administrator, if the cluster consists of whole nodes that have joined with tokens.
+    admin: Option<Admin>,
     _folder: Folder,
 }
 
@@ -201,7 +234,22 @@ impl<'a> Cluster<'a> {
             disks,
             copied: None,
             is_random: false,
+            admin: None,
             _folder: folder,
+        }
+    }
+
+    fn program(&self) -> &'static str {
+        self.admin.as_ref().map_or(PROGRAM, |_| grown::PROGRAM)
+    }
+
+    /// Returns the folder with the files of a node's engine.
+    fn data(&self, node: u64) -> PathBuf {
+        let own = self.layout.own(node);
+        if self.admin.is_some() {
+            own.join("data/raft")
+        } else {
+            own
         }
     }
 
@@ -210,7 +258,8 @@ impl<'a> Cluster<'a> {
         self.processes
             .set_command(command(self.space, before, program));
         let started = self.processes.start(&self.layout, node).await;
-        self.processes.set_command(command(self.space, "", PROGRAM));
+        self.processes
+            .set_command(command(self.space, "", self.program()));
         started
     }
 
@@ -222,10 +271,10 @@ impl<'a> Cluster<'a> {
     /// # Panics
     /// Panics if the node has changed a file although it refuses the folder.
     async fn try_start(&mut self, node: u64) -> Result<(), String> {
-        let own = self.layout.own(node);
+        let own = self.data(node);
         let files = data::read(&own);
         let started = self
-            .start_with(node, "exec 2>\"$1/refusal\";", PROGRAM)
+            .start_with(node, "exec 2>\"$1/refusal\";", self.program())
             .await;
         if started.is_ok() {
             return Ok(());

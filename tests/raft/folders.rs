@@ -11,7 +11,11 @@ use blixard_services::node::{NodeHealth as _, NodeHealthClient};
 use blixard_tests::seed::Seed;
 use tokio::time::timeout;
 
-use crate::{Cluster, PATIENCE, data};
+use crate::{
+    Cluster, PATIENCE,
+    data::{self, Damage, DataFile},
+    fault::Fault,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_folders_of_all_nodes_can_be_moved() {
@@ -46,6 +50,15 @@ async fn a_copy_that_does_not_know_the_voters_elects_no_outdated_leader() {
         .unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_survives_a_flipped_bit_in_the_last_transaction() {
+    let (mut cluster, mut seed) = (Cluster::start(None).await, Seed::of_this_run());
+    let fault = Fault::Damaged(DataFile::Log, Damage::Flipped);
+    timeout(PATIENCE, cluster.inject(fault, &mut seed))
+        .await
+        .unwrap();
+}
+
 impl Cluster<'_> {
     pub(crate) async fn kill_all(&mut self, nodes: &[u64]) {
         for node in nodes {
@@ -62,6 +75,10 @@ impl Cluster<'_> {
     /// Replaces a member by the node that runs under its id. Without effect if the node still has its data folder, except that the cluster then
     /// knows this folder. Repeats the call if the leader changes.
     pub(crate) async fn replace(&self, id: u64) {
+        if self.admin.is_some() {
+            // A grown cluster knows all folders from the start, and its rounds lose none.
+            return;
+        }
         loop {
             let leader = elected(&self.client, None).await.unwrap();
             let patience = CallOptions::new().deadline(Duration::from_secs(30));
@@ -88,21 +105,33 @@ impl Cluster<'_> {
 
     /// Waits until the health of a node contains this reason. An empty reason means that the node is healthy.
     pub(crate) async fn reports(&self, node: u64, reason: &str) {
+        self.reason(node, |it| {
+            it.contains(reason) && it.is_empty() == reason.is_empty()
+        })
+        .await;
+    }
+
+    /// Waits until the reason in the health of a node meets a condition, and returns the reason.
+    pub(crate) async fn reason(&self, node: u64, holds: impl Fn(&str) -> bool) -> String {
         let endpoint = bind(presets::Minimal, SecretKey::generate()).await.unwrap();
         let pool = Pool::new(IrohConnector::new(endpoint));
         let member = self.layout.member(node).unwrap();
-        let health = NodeHealthClient::new(Channel::new(pool.channel(member.peer())));
+        let health = NodeHealthClient::new(match &self.admin {
+            Some(admin) => admin.channels[&node].clone(),
+            None => Channel::new(pool.channel(member.peer())),
+        });
         let mut last = None;
         for _ in 0..3000 {
             if let Ok(found) = health.check().await {
-                let found = &found.components[0].reason;
-                if found.contains(reason) && found.is_empty() == reason.is_empty() {
-                    return;
+                let raft = found.components.iter().find(|it| it.name == "raft");
+                let found = &raft.unwrap().reason;
+                if holds(found) {
+                    return found.clone();
                 }
                 last = Some(found.clone());
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("node {node} reports {last:?}, and not {reason:?}");
+        panic!("node {node} reports {last:?}");
     }
 }

@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_rpc::CallOptions;
 use futures_util::{StreamExt, stream};
 use tokio::time::{interval, sleep};
 
@@ -175,7 +176,9 @@ pub async fn check(client: &Client, layout: &Layout, book: &Book) -> Result<usiz
     let end = client.node(leader)?.status().await?.committed;
     for member in &layout.members {
         applied(client, member.id, end).await?;
-        let node = &client.node(member.id)?;
+        // The reads queue up, so that they exceed the usual deadline on a busy machine.
+        let patience = CallOptions::new().deadline(Duration::from_secs(30));
+        let node = &client.node(member.id)?.with(patience);
         let mut found = stream::iter(&acknowledged)
             .map(|(key, value)| async move { (key, value, node.local(key.clone()).await) })
             .buffer_unordered(READS);

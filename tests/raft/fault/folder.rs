@@ -2,13 +2,14 @@
 
 use std::{fs, time::Duration};
 
-use blixard_raft_cluster::{node::ELECTION_TIMEOUT, show::elected};
+use blixard_raft_cluster::{api::Node as _, node::ELECTION_TIMEOUT, show::elected};
 use blixard_tests::seed::Seed;
 use tokio::time::timeout;
 
 use crate::{
     Cluster,
     data::{self, Damage, DataFile},
+    space::Drop,
 };
 
 /// All nodes are down. Two of them have acknowledged a write that the third one lacks.
@@ -26,7 +27,7 @@ impl Cluster<'_> {
     pub(crate) async fn copy_folder(&mut self, seed: &mut Seed) {
         let node = seed.within(1..4);
         self.processes.kill(node).await.unwrap();
-        data::copy(&self.layout.own(node), &self.layout.folder().join(COPY));
+        data::copy(&self.data(node), &self.layout.folder().join(COPY));
         self.processes.start(&self.layout, node).await.unwrap();
         self.copied = Some(node);
     }
@@ -34,8 +35,13 @@ impl Cluster<'_> {
     pub(crate) async fn restore_folder(&mut self, seed: &mut Seed) {
         let node = self.copied.expect("a folder was copied");
         let outage = self.outage(node, seed).await;
-        let own = self.layout.own(node);
-        data::remove(&own);
+        let own = self.data(node);
+        if seed.below(2) == 0 {
+            data::remove(&own);
+        } else {
+            // The databases are overwritten in place. Newer snapshots could contain the write.
+            fs::remove_dir_all(own.join("snapshots")).unwrap();
+        }
         data::copy(&self.layout.folder().join(COPY), &own);
         // The folder is outdated, or belongs to a member that was replaced since.
         self.end(outage, "data folder").await;
@@ -44,7 +50,7 @@ impl Cluster<'_> {
     pub(super) async fn lose_folder(&mut self, seed: &mut Seed) {
         let outage = self.outage(seed.within(1..4), seed).await;
         let node = outage.node;
-        data::lose(&self.layout.own(node), seed.below(2) == 0);
+        data::lose(&self.data(node), seed.below(2) == 0);
         self.end(outage, &format!("member {node} has lost its data"))
             .await;
     }
@@ -57,15 +63,22 @@ impl Cluster<'_> {
             self.take_snapshot(node).await;
         }
         let outage = self.outage(node, seed).await;
-        let path = file.path(&self.layout.own(node));
+        let path = file.path(&self.data(node));
         let original = fs::read(&path).unwrap();
-        damage.apply(&path, seed);
+        damage.apply(&path, &outage.key, seed);
         if let Err(reason) = self.try_start(node).await {
             let parts = [path.to_str().unwrap(), "restore the file"];
             assert!(parts.iter().all(|it| reason.contains(it)), "{reason}");
             // Written in place, so that the file is not a copy.
             fs::write(path, original).unwrap();
             self.start_all(&[node]).await;
+        } else if self
+            .reason(node, |it| it.contains("leader"))
+            .await
+            .contains(DOUBT)
+        {
+            println!("    the node is in doubt");
+            return self.end(outage, DOUBT).await;
         } else {
             println!("    the node runs");
         }
@@ -77,9 +90,46 @@ impl Cluster<'_> {
         self.start_all(&[outage.intact]).await;
     }
 
+    pub(super) async fn forget_vote(&mut self, mut node: u64) {
+        let copy = self.layout.folder().join("before the vote");
+        let leader = loop {
+            self.kill_all(&[node]).await;
+            let _ = fs::remove_dir_all(&copy);
+            data::copy(&self.data(node), &copy);
+            self.start_all(&[node]).await;
+            self.caught_up().await;
+            match elected(&self.client, None).await.unwrap() {
+                leader if leader == node => node = node % 3 + 1,
+                leader => break leader,
+            }
+        };
+        let other = 6 - leader - node;
+        let space = self.space.unwrap();
+        let drops = [node, other].map(|id| [Drop::From(leader, id), Drop::From(id, leader)]);
+        space.set(drops.as_flattened());
+        let next = elected(&self.client, Some(leader)).await.unwrap();
+        let key = format!("term/{}", self.status(next).await.term);
+        self.client.put(&key, "1").await;
+        self.kill_all(&[node, other]).await;
+        data::remove(&self.data(node));
+        data::copy(&copy, &self.data(node));
+        self.start_all(&[node]).await;
+        assert!(space.heal() > 0, "no packet was dropped");
+        let former = self.client.node(leader).unwrap();
+        let write = async {
+            while former.put("deposed".into(), "1".into()).await.is_err() {
+                tokio::time::sleep(super::POLL).await;
+            }
+        };
+        let write = timeout(ELECTION * 2, write).await;
+        assert!(write.is_err(), "a former leader has acknowledged a write");
+        self.start_all(&[other]).await;
+        assert_eq!(self.client.get(&key).await.as_deref(), Some("1"));
+    }
+
     pub(super) async fn swap_folders(&mut self, nodes: [u64; 2]) {
         self.kill_all(&nodes).await;
-        let [one, other] = nodes.map(|id| self.layout.own(id));
+        let [one, other] = nodes.map(|id| self.data(id));
         for own in [&one, &other] {
             data::rename(own, &own.join(ASIDE));
         }
@@ -102,7 +152,7 @@ impl Cluster<'_> {
         // Without effect, except that the cluster then knows the folder.
         self.replace(node).await;
         self.processes.kill(node).await.unwrap();
-        data::remove(&self.layout.own(node));
+        data::remove(&self.data(node));
         self.start_all(&[node]).await;
         self.reports(node, &format!("member {node} has lost its data"))
             .await;
@@ -139,7 +189,10 @@ impl Cluster<'_> {
 
     /// Starts the node whose data is lost, and the one that is behind. They must not elect a leader until the third node runs.
     async fn end(&mut self, outage: Outage, reason: &str) {
-        self.start_all(&[outage.node, outage.behind]).await;
+        if !self.processes.running().contains(&outage.node) {
+            self.start_all(&[outage.node]).await;
+        }
+        self.start_all(&[outage.behind]).await;
         self.reports(outage.node, reason).await;
         let write = timeout(ELECTION, self.client.put("without the intact node", "1"));
         assert!(
@@ -153,6 +206,7 @@ impl Cluster<'_> {
     }
 }
 
+const DOUBT: &str = "may be outdated";
 const COPY: &str = "copy";
 const ASIDE: &str = "aside";
 /// Longer than an election takes, also in debug builds.

@@ -30,6 +30,8 @@ pub(crate) enum Fault {
     StopFollower,
     /// Kills nodes one after another, and restarts each at once.
     Storm,
+    /// Kills all nodes. Any two of them must continue.
+    KillAll,
     /// Separates the leader from the others, which are the majority.
     LeaderAlone,
     FollowerAlone,
@@ -54,7 +56,13 @@ pub(crate) enum Fault {
     LostFolder,
     /// Restores the data folder of a node from a copy that was made when the round began.
     OldFolder,
-    /// Damages a file of a node that is down. The node refuses to start until the file is restored, or runs and has all data.
+    /// Restores the first node of a grown cluster from a copy of the time when it was alone.
+    FolderOfFounder,
+    /// Separates the leader, and lets a node forget that it has elected a successor. Then only the
+    /// former leader and this node run.
+    ForgottenVote,
+    /// Damages a file of a node that is down. The node refuses to start until the file is restored,
+    /// runs and has all data, or knows that it may lack some.
     Damaged(DataFile, Damage),
     /// Swaps the data folders of two nodes, which must refuse to start.
     SwappedFolders,
@@ -70,7 +78,8 @@ pub(crate) enum Fault {
 
 impl Fault {
     /// Faults that only need processes.
-    pub(crate) const OF_PROCESSES: [Self; 6] = [
+    pub(crate) const OF_PROCESSES: [Self; 7] = [
+        Self::KillAll,
         Self::KillLeader,
         Self::KillFollower,
         Self::StopLeader,
@@ -107,8 +116,25 @@ impl Fault {
         Self::Released,
     ];
 
+    /// Faults of the short round with a cluster that has grown with tokens.
+    pub(crate) const OF_GROWN: [Self; 5] = [
+        Self::FolderOfFounder,
+        Self::OldFolder,
+        Self::KillAll,
+        Self::Damaged(DataFile::Log, Damage::LastCommit),
+        Self::Damaged(DataFile::Mark, Damage::Empty),
+    ];
+
     /// The remaining combinations of files and damages.
-    pub(crate) const OF_FILES: [Self; 6] = [
+    pub(crate) const OF_FILES: [Self; 14] = [
+        Self::Damaged(DataFile::Log, Damage::Flipped),
+        Self::Damaged(DataFile::Log, Damage::LastCommit),
+        Self::Damaged(DataFile::State, Damage::Flipped),
+        Self::Damaged(DataFile::State, Damage::LastCommit),
+        Self::Damaged(DataFile::NewestSnapshot, Damage::Flipped),
+        Self::Damaged(DataFile::Mark, Damage::Empty),
+        Self::Damaged(DataFile::Mark, Damage::Truncated),
+        Self::Damaged(DataFile::Mark, Damage::Zeroed),
         Self::Damaged(DataFile::Log, Damage::Truncated),
         Self::Damaged(DataFile::Log, Damage::Zeroed),
         Self::Damaged(DataFile::State, Damage::Empty),
@@ -170,6 +196,9 @@ impl Cluster<'_> {
             Fault::MemberChange => self.change_members(follower, &all_of(follower)).await,
             Fault::Loss => self.cut(&[Drop::Share(5)], None, seed).await,
             Fault::Behind => self.behind(follower, &all_of(follower)).await,
+            Fault::KillAll => self.kill_everything(seed.within(1..4)).await,
+            Fault::FolderOfFounder => self.restore_founder(seed).await,
+            Fault::ForgottenVote => self.forget_vote(follower).await,
             Fault::LostFolder => self.lose_folder(seed).await,
             Fault::OldFolder => self.restore_folder(seed).await,
             Fault::Damaged(file, damage) => self.damage(file, damage, seed).await,
@@ -182,6 +211,9 @@ impl Cluster<'_> {
             Fault::ClockJumps => self.jump(leader, seed.within(1..4), seed).await,
             Fault::Released => self.run_released(leader, follower).await,
         }
+        self.caught_up().await;
+        // A node records the end of a doubt after it has caught up, and before later entries.
+        self.client.put("settled", "1").await;
         self.caught_up().await;
     }
 

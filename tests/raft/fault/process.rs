@@ -43,6 +43,13 @@ impl Cluster<'_> {
         }
     }
 
+    pub(super) async fn kill_everything(&mut self, late: u64) {
+        self.kill_all(&[1, 2, 3]).await;
+        self.start_all(&[late % 3 + 1, (late + 1) % 3 + 1]).await;
+        self.client.put("without an operator", "1").await;
+        self.start_all(&[late]).await;
+    }
+
     pub(super) async fn behind(&mut self, node: u64, drops: &[Drop]) {
         self.processes.kill(node).await.unwrap();
         // Small enough for the deadline of a write on a busy machine.
