@@ -61,7 +61,7 @@ upgrade RELEASED="aaa05ce":
     cargo build --locked --manifest-path target/{{RELEASED}}/Cargo.toml -p blixard-node --bin node
     BLIXARD_RELEASED=$PWD/target/{{RELEASED}}/target/debug/node cargo test -p blixard-tests --test whole upgraded -- --nocapture
 
-# Applies known bugs of Raft transports, each of which a test must find. Each takes about two minutes. `just mutants any_stream_wins` applies one.
+# Applies known bugs of Raft transports, each of which a test must find. It patches the work tree. `just mutants any_stream_wins` applies one.
 mutants *NAMES:
     tests/mutants/run {{NAMES}}
 
