@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    env,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -10,6 +9,7 @@ use std::{
 use blixard_services::cluster::{NewToken, PeerRole};
 use clap::{Args, Subcommand, ValueEnum};
 
+pub use crate::client_folder::default_folder;
 use crate::{
     Failure,
     backup::{self, Nodes},
@@ -155,18 +155,6 @@ impl NodeCommand {
             } => restore::run(&archive, &file, machines_only).await,
             Self::Recover { file, force } => recover::run(&file, force).await,
         }
-    }
-}
-
-/// Returns the folder that commands use if the user names none: `BLIXARD_CLUSTER`, the current folder if it lists members, or the folder of
-/// `node install`.
-#[must_use]
-pub fn default_folder() -> PathBuf {
-    let is_installed = || !Path::new("members").exists() && Path::new(install::CONFIG).exists();
-    match env::var_os("BLIXARD_CLUSTER") {
-        Some(folder) => folder.into(),
-        None if is_installed() => install::ADMIN.into(),
-        None => ".".into(),
     }
 }
 

@@ -15,6 +15,7 @@ pub mod backup;
 pub mod carried;
 pub mod certificates;
 pub mod check;
+mod client_folder;
 pub mod cluster;
 pub mod command;
 pub mod config;

@@ -13,7 +13,7 @@ use blixard_services::status::{NodeStatus as _, NodeStatusClient};
 use tokio::task::JoinSet;
 
 use crate::{
-    command::default_folder,
+    client_folder::default_folder,
     config::{MemberSettings, NodeConfig},
     dialler::Dialler,
     status::patience,
