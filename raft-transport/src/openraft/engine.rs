@@ -228,7 +228,7 @@ where
             tracing::error!(from, %error, "a member has sent a damaged snapshot: check its disk");
             Status::data_loss(format!("the snapshot is damaged: {error}"))
         })?;
-        let barrier = AppendEntriesRequest {
+        let barrier = AppendEntriesRequest::<C> {
             vote: vote.clone(),
             prev_log_id: meta.last_log_id.clone(),
             entries: Vec::new(),
