@@ -19,7 +19,7 @@ use rcgen::date_time_ymd;
 use serde::Deserialize;
 use tar::{Archive, EntryType, Header};
 
-use crate::{direct_file::DirectFile, quoted::quoted};
+use crate::{direct_file::DirectFile, durable, quoted::quoted};
 
 /// Description of a backup: its first file.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -185,7 +185,7 @@ impl ArchiveWriter {
         self.end(sums.len() as u64)?;
         self.out.write_all(&[0; END_BYTES as usize])?;
         self.out.finish()?;
-        fs::rename(&self.draft, &self.path)?;
+        durable::rename(&self.draft, &self.path)?;
         Ok(self.out.size_bytes())
     }
 }

@@ -7,17 +7,17 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use blixard_raft_cluster::{
-    layout::{create_folder, write_private},
-    node::Failure,
-};
+use blixard_raft_cluster::node::Failure;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519,
     PublicKeyData, SanType, SerialNumber, SignatureAlgorithm, date_time_ymd,
 };
 
-use crate::x509::{Fields, key_bytes};
+use crate::{
+    durable::{create_folder, write_private},
+    x509::{Fields, key_bytes},
+};
 
 /// Validity of the certificates of nodes. A node renews its certificate when a third of this time remains, so that an operator has a month to
 /// react if the renewal fails.

@@ -1,15 +1,12 @@
 //! Creates the keys and certificates of nodes and clients, and renews the certificate of a running node.
 
 use std::{
-    fs::{self, File},
+    fs,
     path::Path,
     time::{Duration, SystemTime},
 };
 
-use blixard_raft_cluster::{
-    layout::{create_folder, write_private},
-    node::Failure,
-};
+use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{
     runner::TlsSettings,
     status::OneLine,
@@ -21,7 +18,11 @@ use blixard_rpc::{
 use rcgen::{KeyPair, PublicKeyData as _};
 use tokio::task::JoinHandle;
 
-use crate::{authority::Authority, x509::Fields};
+use crate::{
+    authority::Authority,
+    durable::{self, create_folder, write_private},
+    x509::Fields,
+};
 
 /// Creates the keys of a node or a client in a folder: `secret` for iroh, and `key.pem` with `certificate.pem` for gRPC. Returns the public
 /// key of `secret`, to which the roles belong on both transports.
@@ -100,7 +101,7 @@ pub fn renew(
             );
         }
         let pem = authority.issue(&certificate.names, &certificate.public_key, valid)?;
-        replace(certificate_file, &pem)
+        Ok(durable::replace(certificate_file, &pem)?)
     };
     renewed().map_err(|error: Failure| {
         let state = if left.is_zero() {
@@ -113,15 +114,6 @@ pub fn renew(
     Ok(Renewed::Done {
         until: read()?.valid.end,
     })
-}
-
-/// Replaces a file at once, so that neither another process nor a power failure sees a part of it.
-fn replace(path: &Path, text: &str) -> Result<(), Failure> {
-    let new = path.with_extension("new");
-    write_private(&new, text)?;
-    File::open(&new)?.sync_all()?;
-    fs::rename(&new, path)?;
-    Ok(())
 }
 
 /// Renews the certificate of a running node before it expires. Dropping this value stops the renewal.

@@ -2,12 +2,14 @@
 
 use std::{fs, io, path::Path, time::Duration};
 
-use blixard_raft_cluster::layout::{create_folder, write_private};
 use blixard_rpc::{Context, status::OneLine};
 use blixard_services::cluster::{ClusterAdmin as _, ClusterAdminClient, Operation};
 use tokio::time::sleep;
 
-use crate::directory::Directory;
+use crate::{
+    directory::Directory,
+    durable::{create_folder, write_private},
+};
 
 /// Marks a new data folder, so that the node becomes a member when it starts.
 ///

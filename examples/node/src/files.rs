@@ -8,12 +8,15 @@ use std::{
 };
 
 use blixard_raft_cluster::{
-    layout::{self, Layout, create_folder, write_private},
+    layout::{self, Layout},
     node::Failure,
 };
 use blixard_services::cluster::{JoinResponse, Member, MemberStatus};
 
-use crate::template::{MemberText, Paths, Template};
+use crate::{
+    durable::{self, create_folder, write_private},
+    template::{MemberText, Paths, Template},
+};
 
 /// Key and addresses of a new node.
 #[derive(Clone, Debug)]
@@ -55,12 +58,12 @@ pub fn write_members(folder: &Path, members: &[Member]) -> io::Result<bool> {
     }
     // The file is replaced at once, because other commands may read it.
     let draft = folder.join("members.tmp");
-    create_folder(&draft)?;
+    layout::create_folder(&draft)?;
     Layout::write(&draft, &known, &urls)?;
     let (file, new) = (folder.join("members"), draft.join("members"));
     let is_new = !known.is_empty() && fs::read(&file).ok() != Some(fs::read(&new)?);
     if is_new {
-        fs::rename(new, file)?;
+        durable::rename(&new, &file)?;
     }
     fs::remove_dir_all(draft)?;
     Ok(is_new)

@@ -11,7 +11,7 @@ use std::{
 };
 
 use blixard_raft_cluster::{
-    layout::{Layout, Member, create_folder, free_addresses, write_private},
+    layout::{Layout, Member, free_addresses},
     node::Failure,
 };
 use blixard_rpc::transport::iroh::EndpointId;
@@ -21,6 +21,7 @@ use clap::Args;
 use crate::{
     authority::{self, Authority, CLIENT_VALIDITY, NODE_VALIDITY},
     certificates,
+    durable::{self, create_folder, write_private},
     program::program,
     template::{MemberText, Paths, Template},
 };
@@ -265,6 +266,7 @@ fn write(
         grpc: place.grpc,
     });
     Layout::write(admin, &public.collect::<Vec<_>>(), &urls)?;
+    durable::sync(&admin.join("members"))?;
     Ok(nodes)
 }
 

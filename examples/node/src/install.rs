@@ -16,7 +16,7 @@ use std::{
 
 use clap::Args;
 
-use crate::{Failure, authority, init, join, status};
+use crate::{Failure, authority, durable, init, join, status};
 
 /// Arguments of `node install`.
 #[derive(Args, Debug)]
@@ -46,6 +46,7 @@ pub async fn run(options: &Options) -> Result<(), Failure> {
     // The node may read its configuration, which contains no secrets, but may not change it.
     fs::copy(&written, CONFIG)?;
     fs::set_permissions(CONFIG, Permissions::from_mode(0o644))?;
+    durable::sync(Path::new(CONFIG))?;
     fs::remove_file(written)?;
     fs::copy(EXAMPLE_GUEST, Path::new(HOME).join("images/nano.elf"))?;
     // A mount point exists already, and may be readable for all users.
@@ -94,7 +95,7 @@ fn check_host() -> Result<(), Failure> {
 /// Creates the keys and the settings of the node, and returns its configuration file.
 async fn write_node(options: &Options) -> Result<PathBuf, Failure> {
     let (home, listen) = (Path::new(HOME), options.listen.as_deref());
-    fs::create_dir_all(ETC)?;
+    durable::create_folder(Path::new(ETC))?;
     fs::set_permissions(ETC, Permissions::from_mode(0o755))?;
     let Some(token) = &options.join else {
         let host = listen.unwrap_or("127.0.0.1");

@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_raft_cluster::{
-    layout::{create_folder, write_private},
-    node::Failure,
-};
+use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{
     Channel, Code, Context, Status,
     transport::{
@@ -24,6 +21,7 @@ use rcgen::{KeyPair, PublicKeyData as _};
 
 use crate::{
     authority::{CERTIFICATE_FILE, KEY_FILE},
+    durable::{self, create_folder, write_private},
     enter, files,
     init::{PORT, own_address},
     program::program,
@@ -85,7 +83,7 @@ pub(crate) async fn enrol(
     write_private(&folder.join(CERTIFICATE_FILE), &admitted.authority)?;
     let Some(id) = admitted.id else {
         files::write_members(&folder, &admitted.members)?;
-        fs::rename(&keys.folder, folder.join("client"))?;
+        durable::rename(&keys.folder, &folder.join("client"))?;
         return Ok((admitted.cluster, None));
     };
     let own = folder.join(id.to_string());
@@ -99,7 +97,7 @@ pub(crate) async fn enrol(
     };
     let file = files::write_node(&folder, &own, &admitted, &node)?;
     enter::prepare(&keys.folder.join("data"))?;
-    fs::rename(&keys.folder, own)?;
+    durable::rename(&keys.folder, &own)?;
     Ok((admitted.cluster, Some((id, file))))
 }
 
@@ -181,7 +179,7 @@ impl Keys {
                 &draft.join("key.pem"),
                 &KeyPair::generate()?.serialize_pem(),
             )?;
-            fs::rename(draft, &folder)?;
+            durable::rename(&draft, &folder)?;
         }
         let read = |name: &str| {
             let path = folder.join(name);

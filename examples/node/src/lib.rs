@@ -24,6 +24,7 @@ pub mod dialler;
 mod direct_file;
 pub mod directory;
 mod disabled;
+mod durable;
 pub mod enter;
 pub mod external;
 pub mod files;

@@ -9,7 +9,7 @@ use blixard_raft_cluster::{kv::Kv, node::Failure};
 use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, restore};
 use blixard_services::data_folder::DataFolder;
 
-use crate::{archive, config::NodeConfig, recover::alive};
+use crate::{archive, config::NodeConfig, durable, recover::alive};
 
 /// Creates the data folder of a node from a backup. The node then is a cluster of its own, which other nodes can join. With `machines_only`,
 /// the node gets only its machines, and can join a running cluster.
@@ -56,7 +56,7 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
                 _ => {}
             }
         }
-        fs::File::open(data)?.sync_all()?;
+        durable::sync(data)?;
         Ok(machines)
     })();
     if done.is_err() && is_new {
@@ -99,14 +99,14 @@ fn extract(path: &Path, to: &Path, id: u64) -> io::Result<bool> {
         let failed = |error: io::Error| {
             io::Error::new(error.kind(), format!("{}: {error}", place.display()))
         };
-        fs::create_dir_all(place.parent().unwrap_or(to)).map_err(failed)?;
+        durable::create_folder(place.parent().unwrap_or(to)).map_err(failed)?;
         let mut options = fs::File::options();
         options.write(true).create_new(true);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let mut out = options.open(&place).map_err(failed)?;
         io::copy(data, &mut out).map_err(failed)?;
-        out.sync_all().map_err(failed)
+        durable::sync(&place).map_err(failed)
     })?;
     Ok(has_machines)
 }

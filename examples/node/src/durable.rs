@@ -1,0 +1,55 @@
+//! File operations whose results survive a power failure. The name of a file is stored in its
+//! folder, so the folder is synced as well.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+};
+
+use blixard_raft_cluster::layout;
+
+/// Creates a folder and its missing parents, which only the current user can access.
+pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
+    let is_new = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
+    let new: Vec<_> = folder.ancestors().take_while(is_new).collect();
+    layout::create_folder(folder)?;
+    new.into_iter().try_for_each(sync)
+}
+
+/// Writes a file that only its owner can read.
+pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    layout::write_private(path, text)?;
+    sync(path)
+}
+
+/// Replaces the content of a file atomically.
+pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let new = path.with_extension("new");
+    layout::write_private(&new, text)?;
+    rename(&new, path)
+}
+
+/// Syncs a file or a folder, and then gives it its final name.
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    File::open(from)?.sync_all()?;
+    fs::rename(from, to)?;
+    sync_name(to)
+}
+
+/// Syncs a file or a folder, and its name.
+pub(crate) fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()?;
+    sync_name(path)
+}
+
+fn sync_name(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied};
+
+    match File::open(path.with_file_name(".")).and_then(|folder| folder.sync_all()) {
+        // Some network file systems cannot sync folders, and a folder for backups may be writable
+        // without being readable.
+        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied) => Ok(()),
+        synced => synced,
+    }
+}
