@@ -201,3 +201,106 @@ async fn the_commands_in_the_manual_operate_a_machine() {
     user.ok("blixard image rm spare -n 1").await;
     assert!(!user.ok("blixard image ls").await.contains("spare"));
 }
+
+#[tokio::test]
+async fn a_backup_names_all_that_its_machines_need() {
+    if !installed("qemu-system-x86_64") {
+        return;
+    }
+    let (mut user, mut nodes) = cluster(1).await;
+    let check = async |arguments: &str, missing: &[&str]| {
+        let backup = format!("rm -f b.tar && blixard node backup demo b.tar {arguments} 2>&1");
+        let (made, verified) = (
+            user.ok(&backup).await,
+            user.ok("blixard node verify b.tar").await,
+        );
+        assert_eq!(
+            verified.contains("complete"),
+            missing.is_empty(),
+            "{verified}"
+        );
+        for said in [made, verified] {
+            assert_eq!(
+                said.matches("\n  node 1: ").count(),
+                missing.len(),
+                "{said}"
+            );
+            assert!(missing.iter().all(|it| said.contains(it)), "{said}");
+        }
+    };
+    check("", &[]).await;
+    check("--nodes none", &["all machines"]).await;
+
+    user.write(
+        "demo/images/nano.elf",
+        include_bytes!("../../services/guest/nano.elf"),
+    );
+    for name in ["base.raw", "db.raw", "cd.raw", "ram.img"] {
+        user.write(&format!("demo/images/{name}"), vec![1; 1 << 20]);
+    }
+    for command in [
+        "image share base base.raw",
+        "vm create db --memory 32M --kernel nano.elf --initrd ram.img --disk db.raw --read-only-disk cd.raw",
+        "vm create web --memory 32M --kernel nano.elf --image base --start",
+        "vm snapshot create web fresh",
+    ] {
+        user.ok(&format!("blixard {command}")).await;
+    }
+    let files = [
+        "kernel nano.elf of the machine db",
+        "initrd ram.img",
+        "writable disk db.raw",
+        "read-only disk cd.raw",
+        "kernel nano.elf of the machine web",
+        "base image ",
+    ];
+    check("", &[&files[..], &["not its snapshots"]].concat()).await;
+    user.ok("blixard vm stop web --force").await;
+    check("", &files).await;
+    user.ok("mv b.tar kept.tar && rm demo/1/data/run/*/disk0.qcow2")
+        .await;
+    check("", &[&files[..], &["a lost disk"]].concat()).await;
+
+    // The archive and the named files are enough to start the machines.
+    nodes.pop().unwrap().child.kill().await.unwrap();
+    user.ok("blixard node init new 1 && cp demo/images/* new/images")
+        .await;
+    let said = user
+        .ok("blixard node restore kept.tar new/node-1.toml 2>&1")
+        .await;
+    assert!(files.iter().all(|it| said.contains(it)), "{said}");
+    let _node = user
+        .start("READY", "blixard node run new/node-1.toml 2>new.log")
+        .await;
+    user.set("BLIXARD_CLUSTER", "new");
+    user.ok("blixard image share base base.raw").await;
+    for name in ["db", "web"] {
+        user.ok(&format!(
+            "blixard vm start {name} && blixard vm stop {name} --force"
+        ))
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn the_omissions_of_a_released_backup_are_named() {
+    if !installed("zstd") {
+        return;
+    }
+    let user = User::new();
+    user.write(
+        "b.tar.zst",
+        include_bytes!("../stored/format-1/node/backup.tar.zst"),
+    );
+    let said = user
+        .ok("zstd -qd b.tar.zst && blixard node verify b.tar")
+        .await;
+    assert!(
+        said.contains("the kernel nano.elf of the machine web"),
+        "{said}"
+    );
+    assert!(
+        said.contains("did not record") && !said.contains("complete"),
+        "{said}"
+    );
+}

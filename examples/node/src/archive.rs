@@ -4,6 +4,7 @@
 //! backup.toml        format of the backup, first release that reads it, name of the cluster, and time
 //! state.snapshot     replicated data
 //! nodes/ID/..        machines of a node
+//! omitted.txt        nodes, machines and snapshots that were left out; earlier releases lack it
 //! BLAKE3SUMS         checksum and path of each file before
 //! ```
 
@@ -361,6 +362,10 @@ impl<R: Read> Read for Hashing<R> {
 pub const DESCRIPTION: &str = "backup.toml";
 /// Name of the file with the replicated data.
 pub const STATE: &str = "state.snapshot";
+/// Name of the file with the records of the machines, in the folder of a node.
+pub(crate) const RECORDS: &str = "machines.redb";
+/// Name of the file with one line for each omission that the records do not show.
+pub(crate) const OMITTED: &str = "omitted.txt";
 /// Name of the last file.
 const SUMS: &str = "BLAKE3SUMS";
 const FORMAT: u32 = 1;

@@ -79,7 +79,7 @@ pub enum NodeCommand {
         #[arg(long, value_name = "MIB", default_value_t = backup::DEFAULT_RATE)]
         max_rate: std::num::NonZeroU32,
     },
-    /// Checks that a backup is complete and was not changed
+    /// Checks that a backup is undamaged, and names the files and machines that it lacks
     #[command(after_help = "Examples:\n  blixard node verify backup.tar")]
     Verify {
         /// File with the backup

@@ -2,11 +2,11 @@
 
 use blixard_services::{
     image::{Image, ImageHost, ImageState, Images as _},
-    vm::{Cause, Qemu, Vm, VmHost, VmState, Vms as _},
+    vm::{Cause, Vm, VmState, Vms},
 };
 
 /// Returns all machines. The list is incomplete only while the node shuts down.
-pub(crate) async fn machines(host: &VmHost<Qemu>) -> Vec<Vm> {
+pub(crate) async fn machines(host: &impl Vms) -> Vec<Vm> {
     pages(|page| async { host.list(page).await.ok().map(|it| (it.vms, it.next_page)) }).await
 }
 

@@ -40,6 +40,7 @@ pub mod member;
 pub mod metrics;
 mod monitor;
 pub mod node;
+mod omissions;
 pub mod page;
 pub mod peers;
 mod probes;

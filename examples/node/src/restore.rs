@@ -9,7 +9,7 @@ use blixard_raft_cluster::{kv::Kv, node::Failure};
 use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, restore};
 use blixard_services::data_folder::DataFolder;
 
-use crate::{archive, config::NodeConfig, durable, recover::alive};
+use crate::{archive, config::NodeConfig, durable, omissions::Omissions, recover::alive};
 
 /// Creates the data folder of a node from a backup. The node then is a cluster of its own, which other nodes can join. With `machines_only`,
 /// the node gets only its machines, and can join a running cluster.
@@ -42,7 +42,9 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let machines = extract(path, &draft.0, id)?;
+        let mut omissions = Omissions::default();
+        let machines = extract(path, &draft.0, id, &mut omissions)?;
+        let missing = omissions.report()?;
         if !machines_only {
             let options = StoreOptions::default().member(&config.raft.cluster, id);
             let snapshot = SnapshotFile::open(draft.0.join(archive::STATE))?;
@@ -50,20 +52,24 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
             restore(&raft, Kv, &options, &snapshot, me.info())?;
         }
         // The data of the engine comes last, because without it the node cannot serve an incomplete folder.
-        for name in ["run", "machines.redb", "raft"] {
+        for name in ["run", archive::RECORDS, "raft"] {
             match fs::rename(draft.0.join(name), data.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
         durable::sync(data)?;
-        Ok(machines)
+        Ok((machines, missing))
     })();
     if done.is_err() && is_new {
         let _ = fs::remove_file(data.join("identity"));
     }
     drop((draft, opened));
-    let machines = if done? {
+    let (has_machines, missing) = done?;
+    if let Some(missing) = missing {
+        eprintln!("{missing}\n");
+    }
+    let machines = if has_machines {
         "Its machines are stopped. Start them after you have checked that they do not run on another node."
     } else {
         "The backup contains no machines of this node."
@@ -85,13 +91,14 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
 }
 
 /// Extracts the replicated data and the machines of a node. Returns whether the backup contains machines of this node.
-fn extract(path: &Path, to: &Path, id: u64) -> io::Result<bool> {
+fn extract(path: &Path, to: &Path, id: u64, omissions: &mut Omissions) -> io::Result<bool> {
     let own = PathBuf::from(format!("nodes/{id}"));
     let mut has_machines = false;
     archive::read(path, |file, _, data| {
         let name = match file.strip_prefix(&own) {
             Ok(name) => name,
             Err(_) if file == Path::new(archive::STATE) => file,
+            Err(_) if file == Path::new(archive::OMITTED) => return omissions.note(file, data),
             Err(_) => return Ok(()),
         };
         has_machines |= name != file;
@@ -106,7 +113,8 @@ fn extract(path: &Path, to: &Path, id: u64) -> io::Result<bool> {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let mut out = options.open(&place).map_err(failed)?;
         io::copy(data, &mut out).map_err(failed)?;
-        durable::sync(&place).map_err(failed)
+        durable::sync(&place).map_err(failed)?;
+        omissions.note(file, fs::File::open(&place).map_err(failed)?)
     })?;
     Ok(has_machines)
 }

@@ -66,7 +66,7 @@ pub use backend::{
     disk::OwnDisk,
 };
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
-pub use host::{HostConfig, VmBackup, VmHost};
+pub use host::{BackedUpVm, HostConfig, VmBackup, VmHost};
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use qemu::{Accelerator, Qemu, QemuConfig};
 #[cfg(all(feature = "vm-host", target_os = "linux"))]

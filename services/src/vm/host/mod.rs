@@ -9,6 +9,7 @@
 //!                                                   Life::observe() <- reports events <-
 //! ```
 
+mod backed_up;
 mod backup;
 mod carry;
 mod config;
@@ -21,6 +22,7 @@ mod receive;
 mod service;
 mod vm_host;
 
+pub use backed_up::BackedUpVm;
 pub use backup::VmBackup;
 pub use config::HostConfig;
 pub use vm_host::VmHost;

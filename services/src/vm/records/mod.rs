@@ -21,7 +21,7 @@ pub(crate) use handle::{Records, missing};
 pub(crate) use record::Record;
 pub(crate) use request::ChangeRequest;
 pub use request::MAX_REQUEST_ID_BYTES;
-pub(crate) use store::RECORDS_FILE;
+pub(crate) use store::{RECORDS_FILE, Store};
 pub use watch::MAX_CHANGES_KEPT;
 pub(crate) use watch::RecordReceiver;
 pub(crate) use writer::blocking;

@@ -11,8 +11,8 @@ use std::{
 use blixard_rpc::Status;
 use blixard_rpc::{Message, Result};
 use redb::{
-    Database, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableError,
-    WriteTransaction,
+    Database, ReadableDatabase as _, ReadableTable as _, StorageBackend as _, TableDefinition,
+    TableError, WriteTransaction, backends::InMemoryBackend,
 };
 
 use super::record::{CompletedRequest, ReceivedMachine, Record};
@@ -68,6 +68,20 @@ impl Store {
     pub(crate) fn create(path: &Path, records: &Changes) -> Result<()> {
         let database = database::open_in(path, None, create_tables)?;
         write(&database, records).map_err(|failure| failure.status(path, "write"))
+    }
+
+    /// Reads the records from the bytes of a file.
+    pub(crate) fn parse(file: &[u8]) -> Result<Loaded> {
+        let loaded = || {
+            let memory = InMemoryBackend::new();
+            memory.set_len(file.len() as u64)?;
+            memory.write(0, file)?;
+            let mut builder = Database::builder();
+            // Without the check, redb panics when it reads some damaged files.
+            builder.set_check_integrity_on_open(true);
+            read(&builder.create_with_backend(memory)?)
+        };
+        loaded().map_err(|failure| failure.status(Path::new(RECORDS_FILE), "read"))
     }
 
     fn load(&self) -> Result<Loaded> {

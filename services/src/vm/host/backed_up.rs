@@ -1,0 +1,47 @@
+//! [`BackedUpVm`]: a machine in a backup, and the files that it needs.
+
+use std::path::{Path, PathBuf};
+
+use blixard_rpc::Result;
+
+use super::lost_records::RUN;
+use crate::vm::{
+    api::Vm,
+    backend::is_own_file,
+    records::{Record, Store},
+};
+
+/// A machine in a copy that [`VmHost::back_up`](super::VmHost::back_up) has made.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BackedUpVm {
+    /// The machine. The files and base images that its specification names are not in the copy.
+    pub vm: Vm,
+    /// Folder with the overlays of the machine, relative to the folder of the copy.
+    pub folder: PathBuf,
+    /// Number of overlays without which the machine does not start.
+    pub overlays: usize,
+}
+
+impl BackedUpVm {
+    /// Reads the machines from the content of the file `machines.redb` of a copy.
+    ///
+    /// # Errors
+    /// Returns an error if the content is damaged.
+    pub fn read_all(records: &[u8]) -> Result<Vec<Self>> {
+        Store::parse(records)?
+            .records
+            .values()
+            .map(Self::of)
+            .collect()
+    }
+
+    fn of(record: &Record) -> Result<Self> {
+        let files = record.spec.disks.iter().filter(|disk| is_own_file(disk));
+        Ok(Self {
+            vm: record.view(),
+            folder: Path::new(RUN).join(record.id()?.uuid.simple().to_string()),
+            overlays: (record.disks as usize).saturating_sub(files.count()),
+        })
+    }
+}
