@@ -22,6 +22,7 @@ use crate::{
     config_file::ConfigFile,
     external::{ExternalHosts, ProviderSettings},
     log::LogSettings,
+    monitor::PageSettings,
 };
 
 /// Settings of a node.
@@ -144,6 +145,8 @@ struct File {
     images: Option<ImageSection>,
     #[serde(rename = "log")]
     _log: Option<LogSettings>,
+    #[serde(rename = "page")]
+    _page: Option<PageSettings>,
     #[serde(rename = "mode")]
     _mode: IgnoredAny,
     #[serde(rename = "reflection")]
@@ -399,7 +402,7 @@ const CLUSTER: &str = "blixard.cluster.v1.ClusterService";
 const IMAGES: &str = "blixard.image.v1.ImageService";
 
 /// Sections of the file that `RunnerConfig` does not read.
-const OWN: [&str; 6] = ["log", "node", "members", "raft", "vm", "images"];
+const OWN: [&str; 7] = ["log", "page", "node", "members", "raft", "vm", "images"];
 
 fn binary() -> PathBuf {
     "qemu-system-x86_64".into()

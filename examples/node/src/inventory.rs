@@ -1,13 +1,16 @@
 //! The machines and images of a node, and the names of their states in metrics, events and the status page.
 
 use blixard_services::{
+    auth::redacted,
     image::{Image, ImageHost, ImageState, Images as _},
     vm::{Cause, Vm, VmState, Vms},
 };
 
-/// Returns all machines. The list is incomplete only while the node shuts down.
+/// Returns all machines as a viewer sees them, because metrics and the status page need no login.
+/// The list is incomplete if the node does not answer.
 pub(crate) async fn machines(host: &impl Vms) -> Vec<Vm> {
-    pages(|page| async { host.list(page).await.ok().map(|it| (it.vms, it.next_page)) }).await
+    let all = pages(|page| async { host.list(page).await.ok().map(|it| (it.vms, it.next_page)) });
+    all.await.into_iter().map(redacted).collect()
 }
 
 pub(crate) async fn images(host: &ImageHost) -> Vec<Image> {

@@ -52,7 +52,7 @@ use crate::{
     kv::{KvHost, KvServer},
     log,
     metrics::{Reloads, Sources},
-    monitor::{Events, Host, watch},
+    monitor::{Events, Host, PageSettings, watch},
     page::Site,
     probes,
     store::ClientStore,
@@ -286,11 +286,12 @@ impl Node {
                 sources: Arc::clone(&sources),
                 events: events.clone(),
                 host: Some(Host::new(data.clone())),
+                settings: PageSettings::of(&loaded)?,
             };
             let bound = site.serve(address).await;
             bound.map_err(|error| format!("node.metrics = {address}: {error}"))?;
         }
-        events.record("start", false, &started(&config, file));
+        record_start(&events, &config, file);
         let mut tasks = JoinSet::new();
         tasks.spawn(watch(sources, events.clone()));
         let introducer = Introducer {
@@ -391,14 +392,13 @@ impl Node {
             .into_iter()
             .filter(|it| !is_reloaded(it))
             .collect();
-        let mut text = format!(
-            "the configuration file was reloaded; applied: {}",
-            applied.join(", ")
-        );
+        let shown = "the configuration file was reloaded";
+        let mut text = format!("{shown}; applied: {}", applied.join(", "));
         if !pending.is_empty() {
             text += &format!("; a restart is needed for: {}", pending.join(", "));
         }
-        self.events.record("reload", !pending.is_empty(), &text);
+        self.events
+            .record_redacted("reload", !pending.is_empty(), &text, shown);
         *last = loaded;
     }
 
@@ -443,22 +443,26 @@ async fn without_calls(calls: &Metrics, earliest: Instant) {
     }
 }
 
-/// Describes the configuration with which a node has started.
-fn started(config: &NodeConfig, file: &Path) -> String {
+/// Records the start of a node. Only the log contains its configuration.
+fn record_start(events: &Events, config: &NodeConfig, file: &Path) {
     let page = config
         .node
         .metrics
         .map(|it| format!(", status page at http://{it}/"));
-    format!(
-        "node {} of {} has started with version {} and {}: mode {}, data in {}{}",
+    let shown = format!(
+        "node {} of {} has started with version {}",
         config.node.id,
         config.raft.cluster,
-        env!("CARGO_PKG_VERSION"),
+        env!("CARGO_PKG_VERSION")
+    );
+    let text = format!(
+        "{shown} and {}: mode {}, data in {}{}",
         file.display(),
         config.runner.mode.name(),
         config.node.data.display(),
         page.unwrap_or_default()
-    )
+    );
+    events.record_redacted("start", false, &text, &shown);
 }
 
 /// Opens the image service. Images that are used by machines are kept in the cache.

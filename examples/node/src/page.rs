@@ -16,7 +16,7 @@ use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 
 use crate::{
     metrics::Sources,
-    monitor::{ASSETS, Events, Host, overview},
+    monitor::{ASSETS, Events, Host, PageSettings, overview},
 };
 
 /// Serves the metrics until the process exits. Returns the bound address.
@@ -29,6 +29,7 @@ pub async fn serve(address: SocketAddr, sources: Arc<Sources>) -> std::io::Resul
         sources,
         events: Events::default(),
         host: None,
+        settings: PageSettings::default(),
     }
     .serve(address)
     .await
@@ -39,6 +40,7 @@ pub(crate) struct Site {
     pub(crate) sources: Arc<Sources>,
     pub(crate) events: Events,
     pub(crate) host: Option<Host>,
+    pub(crate) settings: PageSettings,
 }
 
 impl Site {
@@ -105,15 +107,16 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
 
 async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
     let path = request.uri().path();
-    let (status, (kind, text)) = match site.content(path).await {
-        Some(content) => (StatusCode::OK, content),
-        None => (
+    let plain = |text: &str| ("text/plain; charset=utf-8", format!("{text}\n"));
+    let (status, (kind, text)) = if !site.settings.permits(request) {
+        (StatusCode::FORBIDDEN, plain(FOREIGN_HOST))
+    } else if let Some(content) = site.content(path).await {
+        (StatusCode::OK, content)
+    } else {
+        (
             StatusCode::NOT_FOUND,
-            (
-                "text/plain; charset=utf-8",
-                "only / and /metrics are available\n".to_owned(),
-            ),
-        ),
+            plain("only / and /metrics are available"),
+        )
     };
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
@@ -133,6 +136,7 @@ async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
     response
 }
 
+const FOREIGN_HOST: &str = "the node does not know this host name: use its IP address, or add the name to `hosts` in the section [page] of its configuration";
 const MAX_CONNECTIONS: usize = 16;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum duration of a connection. Prometheus then opens a new one.

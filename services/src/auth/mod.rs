@@ -45,6 +45,7 @@ pub use access::{Access, Guarded};
 pub use error::PeersError;
 pub use peers::{Peers, Roles};
 pub use policy::{Needed, Policy};
+pub use redact::redacted;
 pub use role::Role;
 
 pub use crate::permit::{HIDDEN, Permit};

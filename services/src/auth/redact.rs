@@ -8,8 +8,16 @@ use crate::vm::{
     AddHealthCheckResponse, CancelMigrationResponse, CreateResponse, DeleteResponse, EditResponse,
     EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse, ListResponse,
     MigrateResponse, PauseResponse, RemoveHealthCheckResponse, RestartResponse, ResumeResponse,
-    SetRecoveryResponse, StartResponse, StopResponse, WatchResponse,
+    SetRecoveryResponse, StartResponse, StopResponse, Vm, WatchResponse,
 };
+
+/// Returns a machine as a viewer sees it, for output that does not pass through
+/// [`Access`](super::Access), such as a status page.
+#[must_use]
+pub fn redacted(mut vm: Vm) -> Vm {
+    vm.redact();
+    vm
+}
 
 /// Removes the hidden fields from the messages of one response, as long as the caller is not an operator.
 pub(super) struct Redaction {

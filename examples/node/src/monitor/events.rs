@@ -21,8 +21,19 @@ pub(super) struct Event {
 }
 
 impl Events {
-    /// Records an event. Programs can select log lines by `kind`.
+    /// Records an event whose text viewers may see. Programs can select log lines by `kind`.
     pub(crate) fn record(&self, kind: &'static str, is_problem: bool, text: &str) {
+        self.record_redacted(kind, is_problem, text, text);
+    }
+
+    /// Records an event with `text` in the log, and with `redacted` on the status page.
+    pub(crate) fn record_redacted(
+        &self,
+        kind: &'static str,
+        is_problem: bool,
+        text: &str,
+        redacted: &str,
+    ) {
         if is_problem {
             tracing::warn!(target: "blixard_node", kind, message = %OneLine(text));
         } else {
@@ -33,7 +44,7 @@ impl Events {
         events.push_front(Event {
             unix_seconds: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
             is_problem,
-            text: text.to_owned(),
+            text: redacted.to_owned(),
         });
     }
 

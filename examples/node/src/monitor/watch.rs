@@ -7,9 +7,10 @@ use std::{
 };
 
 use blixard_services::{
+    auth::redacted,
     node::{ComponentHealth, ServingState},
     status::{ClusterResponse, Reachability},
-    vm::{Qemu, VmEvent, VmHost, Vms as _},
+    vm::{Qemu, Vm, VmEvent, VmHost, Vms as _},
 };
 use tokio::time::{Instant, sleep};
 
@@ -136,15 +137,8 @@ async fn machines(host: &VmHost<Qemu>, events: &Events) {
                         );
                     }
                     if before.map_or_else(|| is_synced || has_problem(&vm), |it| it.0 != vm.state) {
-                        let reason = vm.reason.as_ref().filter(|it| !it.message.is_empty());
-                        let reason = reason
-                            .map(|it| format!(": {}", it.message))
-                            .unwrap_or_default();
-                        events.record(
-                            "machine",
-                            has_problem(&vm),
-                            &format!("machine {}: {}{reason}", vm.name, state_name(vm.state)),
-                        );
+                        let shown = describe(&redacted(Vm::clone(&vm)));
+                        events.record_redacted("machine", has_problem(&vm), &describe(&vm), &shown);
                     }
                 }
                 VmEvent::Removed(name) => {
@@ -164,6 +158,14 @@ async fn machines(host: &VmHost<Qemu>, events: &Events) {
         }
         sleep(INTERVAL).await;
     }
+}
+
+fn describe(vm: &Vm) -> String {
+    let reason = vm.reason.as_ref().filter(|it| !it.message.is_empty());
+    let reason = reason
+        .map(|it| format!(": {}", it.message))
+        .unwrap_or_default();
+    format!("machine {}: {}{reason}", vm.name, state_name(vm.state))
 }
 
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -135,16 +135,20 @@ impl Process {
         until(text, async || self.log()).await;
     }
 
+    /// Returns an HTTP response. Each of the headers ends with a line break.
+    async fn get(&self, path: &str, headers: &str) -> String {
+        let mut stream = TcpStream::connect(self.page).await.unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\n{headers}\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
     /// Waits until the metrics contain the text, and returns them.
     async fn exports(&self, text: &str) -> String {
         let get = async || {
-            let (mut stream, mut response) =
-                (TcpStream::connect(self.page).await.unwrap(), String::new());
-            stream
-                .write_all(b"GET /metrics HTTP/1.0\r\n\r\n")
-                .await
-                .unwrap();
-            stream.read_to_string(&mut response).await.unwrap();
+            let response = self.get("/metrics", "").await;
             response.split_once("\r\n\r\n").unwrap().1.to_owned()
         };
         until(text, get).await

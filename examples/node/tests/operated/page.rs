@@ -1,10 +1,11 @@
-//! The status page in a browser.
+//! The status page in a browser, and the limits of what it shows.
 
 use blixard_harness::tools::{find, installed};
+use blixard_services::vm::Vms as _;
 use rustix::process::geteuid;
 use tokio::{process::Command, time::timeout};
 
-use crate::{PATIENCE, QEMU, cluster, start_broken_machine};
+use crate::{PATIENCE, QEMU, cluster, start_broken_machine, until};
 
 #[tokio::test]
 async fn the_page_shows_a_failed_machine_and_escapes_text() {
@@ -48,5 +49,56 @@ async fn the_page_shows_a_failed_machine_and_escapes_text() {
         "<td>node 1 of &lt;b&gt;demo has started",
     ] {
         assert!(page.contains(part), "{part} is missing in {page}");
+    }
+}
+
+#[tokio::test]
+async fn the_page_and_the_metrics_show_no_text_that_is_hidden_from_viewers() {
+    if !installed(QEMU) {
+        return;
+    }
+    let (folder, nodes) = cluster("page-hidden", 1, |text| text).await;
+    let (node, vms) = (&nodes[0], start_broken_machine(&folder).await);
+    node.reload("[node]", "[node]\nlow_disk_bytes = 1");
+    for event in ["machine web: failed: (hidden)", "was reloaded"] {
+        until(event, async || node.get("/page.json", "").await).await;
+    }
+    let reason = vms.get("web".into()).await.unwrap().vm.reason.unwrap();
+    let shown = node.get("/page.json", "").await + &node.exports("blixard_vm_problem{").await;
+    for hidden in [&reason.message[..20], "node-1.toml", "low_disk_bytes"] {
+        node.logs(hidden).await;
+        assert!(!shown.contains(hidden), "{hidden} is in {shown}");
+    }
+}
+
+#[tokio::test]
+async fn only_scrapers_are_answered_under_a_foreign_name() {
+    let named = |text| text + "\n[page]\nhosts = ['Node.example']";
+    let (_folder, nodes) = cluster("page-hosts", 1, named).await;
+    for (host, is_own) in [
+        ("127.0.0.1:7401", true),
+        ("[::1]:7401", true),
+        ("LOCALHOST", true),
+        ("node.example.:80", true),
+        ("other.example", false),
+        ("127.0.0.1.other.example", false),
+        ("localhost.other.example:7401", false),
+        ("other-node.example", false),
+        ("localhost\r\nHost: other.example", false),
+        ("", false),
+    ] {
+        for (path, header, is_scraper) in [
+            ("/", "Accept: */*", false),
+            ("/page.json", "User-Agent: Prometheus/2.42.0", false),
+            ("/metrics", "User-Agent: Mozilla/5.0", false),
+            ("/metrics", "Accept-Language: en", false),
+            ("/metrics", "User-Agent: Prometheus/2.42.0", true),
+            ("/metrics", "Accept: */*", true),
+        ] {
+            let headers = format!("Host: {host}\r\n{header}\r\n");
+            let response = nodes[0].get(path, &headers).await;
+            let status = if is_own || is_scraper { "200" } else { "403" };
+            assert_eq!(response.split(' ').nth(1), Some(status), "{path} {headers}");
+        }
     }
 }
