@@ -240,7 +240,7 @@ async fn a_backup_names_all_that_its_machines_need() {
     }
     for command in [
         "image share base base.raw",
-        "vm create db --memory 32M --kernel nano.elf --initrd ram.img --disk db.raw --read-only-disk cd.raw",
+        "vm create db --memory 32M --kernel nano.elf --initrd ram.img --disk db.raw --disk cd.raw,ro",
         "vm create web --memory 32M --kernel nano.elf --image base --start",
         "vm snapshot create web fresh",
     ] {
@@ -303,4 +303,53 @@ async fn the_omissions_of_a_released_backup_are_named() {
         said.contains("did not record") && !said.contains("complete"),
         "{said}"
     );
+}
+
+#[tokio::test]
+async fn tokens_are_listed_revoked_and_read_from_files() {
+    let (user, _nodes) = cluster(1).await;
+    for name in ["a", "b", "c", "d"] {
+        user.ok(&format!("blixard node token --role viewer >{name}.txt"))
+            .await;
+    }
+    let token = user.ok("cat a.txt").await;
+    let saved = format!("\u{feff}{token}\r\n");
+    let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    user.write("a.txt", utf16);
+    user.ok("blixard node join @a.txt a && blixard node join - b <b.txt")
+        .await;
+    // An attempt that was interrupted after the admission continues with the same keys.
+    user.ok("mv a/client a/joining && blixard node join @a.txt a && blixard kv ls -C a")
+        .await;
+
+    let list = user.ok("blixard node token --list").await;
+    assert_eq!(
+        (list.lines().count(), list.matches("viewer-").count()),
+        (5, 2),
+        "{list}"
+    );
+    assert!(!list.contains(&token[10..26]), "{list}");
+    let last = &list.lines().last().unwrap()[..16];
+    for token in [last, "@c.txt"] {
+        user.ok(&format!("blixard node token --revoke {token}"))
+            .await;
+    }
+    for (command, exit, part) in [
+        ("join @c.txt c", 1, "revoked"),
+        ("join @d.txt d", 1, "revoked"),
+        ("join @b.txt e", 1, "has used the token"),
+        ("join @missing e", 1, "missing: "),
+        ("join b.txt e", 1, "@FILE"),
+        ("join - e </dev/zero", 1, "not a token"),
+        ("token --revoke @c.txt", 1, "no such token"),
+        ("token a --list", 1, "PERMISSION_DENIED"),
+        ("token a --revoke @b.txt", 1, "PERMISSION_DENIED"),
+    ] {
+        user.fails(&format!("blixard node {command}"), exit, part)
+            .await;
+    }
+    for arguments in ["", "--list --role admin", "--list --revoke 00"] {
+        let (code, _, errors) = user.run(&format!("blixard node token {arguments}")).await;
+        assert!(code == 2 && errors.contains("Usage:"), "{errors}");
+    }
 }

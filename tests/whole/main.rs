@@ -13,6 +13,7 @@ mod outbound;
 mod recovered;
 mod refused;
 mod restored;
+mod revoked;
 mod started;
 mod tokens;
 mod upgraded;

@@ -1,8 +1,16 @@
 //! Join tokens for clients, and tokens that are not accepted.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    fs,
+    time::{Duration, SystemTime},
+};
 
-use blixard_node::{join::join, status::Admin, token::Token};
+use blixard_node::{
+    join::join,
+    status::Admin,
+    token::Token,
+    tokens::{Tokens as _, TokensClient},
+};
 use blixard_raft_cluster::api::{KvError, Node, NodeClient};
 use blixard_rpc::{
     Channel, Code, Context, Status,
@@ -15,7 +23,7 @@ use blixard_services::{
 use blixard_tests::folder::Folder;
 use rcgen::{KeyPair, PublicKeyData};
 
-use super::{Cluster, patiently};
+use super::{Cluster, patiently, revoked::until_role};
 
 fn viewer(valid_for: Option<Duration>) -> NewToken {
     NewToken {
@@ -75,7 +83,7 @@ async fn invalid_tokens_are_refused_with_the_reason() {
     let cluster = Cluster::start("tokens", 1).await;
     let admin = ClusterAdminClient::new(cluster.admin.channels[&1].clone());
 
-    // The response to a used token may have been lost, so the same peer may repeat the call.
+    // The response to a used token may have been lost, so the peer may repeat the call with its key.
     let token: Token = admin
         .create_token(viewer(None))
         .await
@@ -100,12 +108,18 @@ async fn invalid_tokens_are_refused_with_the_reason() {
             .await
     };
     let (first, second) = (SecretKey::generate(), SecretKey::generate());
-    for _ in 0..2 {
-        let joined = patiently(call(&token.secret, &first)).await.unwrap();
+    for proved in [&token.secret, &first] {
+        let joined = patiently(call(proved, &first)).await.unwrap();
         assert_eq!((joined.role, joined.node), (PeerRole::Viewer, None));
     }
-    let status = patiently(call(&token.secret, &second)).await.unwrap_err();
-    assert_eq!(status.code(), Code::AlreadyExists, "{status}");
+    for (proved, named) in [
+        (&token.secret, &second),
+        (&token.secret, &first),
+        (&first, &second),
+    ] {
+        let status = patiently(call(proved, named)).await.unwrap_err();
+        assert_eq!(status.code(), Code::AlreadyExists, "{status}");
+    }
 
     // A stranger, and a token with another secret, learn nothing.
     let status = patiently(call(&SecretKey::generate(), &second))
@@ -187,5 +201,57 @@ async fn clients_cannot_access_reserved_keys() {
             Err(KvError::Other(status)) => assert_eq!(status.code(), Code::PermissionDenied),
             other => panic!("{other:?}"),
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tokens_end_with_their_issuer() {
+    let cluster = Cluster::start("issuers", 2).await;
+    let first = ClusterAdminClient::new(cluster.admin.channels[&1].clone());
+    patiently(first.transfer(1)).await.unwrap();
+    let admin = NewToken {
+        role: PeerRole::Admin,
+        ..viewer(None)
+    };
+    let token = first.create_token(admin).await.unwrap().token;
+    let folder = Folder::new("second-admin");
+    patiently(join(&token, folder.path(), None, None))
+        .await
+        .unwrap();
+    let name = first.list().await.unwrap().clients.pop().unwrap().name;
+
+    // The issuer is recorded by the leader, and through a follower.
+    let (second, mut spare) = (Admin::of(folder.path()).await.unwrap(), Vec::new());
+    for channel in second.channels.values() {
+        until_role(channel).await;
+        let member = ClusterAdminClient::new(channel.clone());
+        spare.push(member.create_token(viewer(None)).await.unwrap().token);
+    }
+    let kept = first.create_token(viewer(None)).await.unwrap().token;
+    let tokens = TokensClient::new(cluster.admin.channels[&2].clone());
+    let listed = tokens.list().await.unwrap();
+    assert_eq!(listed.iter().filter(|it| it.issuer == name).count(), 2);
+    assert_eq!(
+        tokens.revoke(listed[0].id.clone()).await.unwrap().used_by,
+        name
+    );
+
+    first.revoke(name).await.unwrap();
+    // The follower may not know of the removal yet.
+    let follower = ClusterAdminClient::new(second.channels[&2].clone());
+    let late = follower.create_token(viewer(None)).await.unwrap_err();
+    assert_eq!(late.code(), Code::PermissionDenied, "{late}");
+    assert_eq!(tokens.list().await.unwrap(), listed[3..]);
+
+    // The first administrator loses the role in the access file.
+    let file = cluster.folder.path().join("peers.toml");
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(file, text.replace("\"admin\"", "\"operator\"")).unwrap();
+    for id in [1, 2] {
+        cluster.reload(id, "done").await;
+    }
+    for token in spare.iter().chain([&kept]) {
+        let error = refused(token).await;
+        assert!(error.contains("PERMISSION_DENIED"), "{error}");
     }
 }

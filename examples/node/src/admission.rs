@@ -1,6 +1,10 @@
 //! [`Admission`]: the peers that the cluster has admitted or removed, and its join tokens. All members have a copy in the replicated map.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
 use blixard_services::auth::Role;
 
@@ -10,7 +14,7 @@ use blixard_services::auth::Role;
 /// blixard-admission 1
 /// peer id=4 iroh=10.0.0.4:7000 key=8a88.. name=node-4 role=node
 /// removed id=1 key=3b6a.. name=node-1
-/// token expires=1790000000 key=91d0.. role=admin used=77aa..
+/// token expires=1790000000 issuer=5c1f.. key=91d0.. role=admin used=77aa..
 /// ```
 ///
 /// Records and fields of later releases are kept. A later release with an incompatible format increases the number in the first line, which
@@ -32,7 +36,7 @@ pub enum TokenError {
     Unknown,
     /// The token has expired.
     Expired,
-    /// Another peer has used the token. Contains the name of the peer.
+    /// A peer has used the token. Contains the name of the peer.
     Used(String),
     /// The key of the new peer belongs to another peer already. Contains the name of that peer.
     KeyInUse(String),
@@ -63,9 +67,34 @@ impl Admission {
         self.all(REMOVED)
     }
 
-    /// Returns the tokens, including used and expired ones.
+    /// Returns whether the peer with this key was removed.
+    pub(crate) fn is_removed(&self, key: &str) -> bool {
+        self.removed().any(|it| it.has_key(key))
+    }
+
+    /// Returns the tokens, including used and expired ones, but not those of removed issuers.
+    ///
+    /// Earlier releases record no issuer. Their tokens end with the next removal of any peer that
+    /// may have been an administrator. The records are in the order of their creation.
     pub fn tokens(&self) -> impl Iterator<Item = &Record> {
-        self.all(TOKEN)
+        let last_admin = self.0.iter().rposition(|it| {
+            it.kind == REMOVED && it.id().is_none() && it.role().is_none_or(|it| it == Role::Admin)
+        });
+        let tokens = self.0.iter().enumerate().filter(|it| it.1.kind == TOKEN);
+        let valid = tokens.filter(move |(at, token)| match token.get(ISSUER) {
+            Some(issuer) => !self.is_removed(issuer),
+            None => last_admin < Some(*at),
+        });
+        valid.map(|it| it.1)
+    }
+
+    /// Deletes the tokens that `keep` rejects, and those of removed issuers, which a leader of an
+    /// earlier release would accept.
+    pub(crate) fn retain_tokens(&mut self, keep: impl Fn(&Record) -> bool) {
+        let kept = self.tokens().filter(|it| keep(it));
+        let kept: BTreeSet<String> = kept.map(|it| it.key().to_owned()).collect();
+        self.0
+            .retain(|it| it.kind != TOKEN || kept.contains(it.key()));
     }
 
     fn all(&self, kind: &'static str) -> impl Iterator<Item = &Record> {
@@ -78,9 +107,7 @@ impl Admission {
     ///
     /// Returns an error if there are too many tokens.
     pub fn add_token(&mut self, token: Record, now: u64) -> Result<(), TokenError> {
-        self.0.retain(|it| {
-            it.kind != TOKEN || (it.expires() + KEPT_SECONDS > now && !it.has_key(token.key()))
-        });
+        self.retain_tokens(|it| it.expires() + KEPT_SECONDS > now && !it.has_key(token.key()));
         if self.tokens().count() >= MAX_TOKENS {
             return Err(TokenError::TooMany);
         }
@@ -88,21 +115,25 @@ impl Admission {
         Ok(())
     }
 
-    /// Returns a token that the peer with the key `user` may use at the time `now`. A peer may use its token again.
+    /// Returns a token that the peer with the key `user` may use at the time `now`.
+    ///
+    /// `key` is the key that the caller has proved: for the first use that of the token, and for a
+    /// repetition that of the peer. The secret of a used token is therefore worthless.
     ///
     /// # Errors
     ///
-    /// Returns an error if the token is unknown, expired or used by another peer.
+    /// Returns an error if the token is unknown, expired or used.
     pub fn token(&self, key: &str, user: &str, now: u64) -> Result<&Record, TokenError> {
         let token = self.tokens().find(|it| it.has_key(key));
+        let token = token.or_else(|| self.tokens().find(|it| it.get(USED) == Some(key)));
         let token = token.ok_or(TokenError::Unknown)?;
-        match token.get("used") {
-            Some(used) if used == user => Ok(token),
+        match token.get(USED) {
+            _ if token.expires() <= now => Err(TokenError::Expired),
+            Some(used) if used == key && used.eq_ignore_ascii_case(user) => Ok(token),
             Some(used) => {
                 let name = self.peer(used).map_or(used, Record::name);
                 Err(TokenError::Used(name.to_owned()))
             }
-            None if token.expires() <= now => Err(TokenError::Expired),
             None => Ok(token),
         }
     }
@@ -111,15 +142,16 @@ impl Admission {
     ///
     /// # Errors
     ///
-    /// Returns an error if the key of the peer belongs to another peer, or to a peer that was removed.
+    /// Returns an error if the key of the peer belongs to another peer, a removed peer or a token.
     pub fn admit(&mut self, token: &str, peer: Record) -> Result<(), TokenError> {
         let is_repeated = self
             .tokens()
-            .any(|it| it.has_key(token) && it.get("used") == Some(peer.key()));
+            .any(|it| it.has_key(token) && it.get(USED) == Some(peer.key()));
         let other = self.peer(peer.key());
         let other = other.filter(|other| !is_repeated || other.id() != peer.id());
         let removed = self.removed().find(|it| it.has_key(peer.key()));
-        if let Some(other) = other.or(removed) {
+        let of_token = self.tokens().find(|it| it.has_key(peer.key()));
+        if let Some(other) = other.or(removed).or(of_token) {
             return Err(TokenError::KeyInUse(other.name().to_owned()));
         }
         if let Some(token) = self
@@ -127,7 +159,7 @@ impl Admission {
             .iter_mut()
             .find(|it| it.kind == TOKEN && it.has_key(token))
         {
-            token.set("used", peer.key().to_owned());
+            token.set(USED, peer.key().to_owned());
         }
         self.set_peer(peer);
         Ok(())
@@ -145,15 +177,37 @@ impl Admission {
         self.0.push(peer.of(PEER));
     }
 
-    /// Removes the roles of a peer. Returns whether it had any according to these records.
+    /// Removes the roles and the tokens of a peer. Returns whether it had roles according
+    /// to these records.
     pub fn remove(&mut self, peer: Record) -> bool {
-        let known = self.removed().any(|it| it.has_key(peer.key()));
+        let known = self.is_removed(peer.key());
         self.0
             .retain(|it| it.kind != PEER || !it.has_key(peer.key()));
         if !known {
             self.0.push(peer.of(REMOVED));
         }
+        self.retain_tokens(|_| true);
         !known
+    }
+
+    /// Returns the keys that were admitted for a node id, each after the key that it replaces.
+    pub(crate) fn keys_of_node(&self, id: u64) -> Vec<String> {
+        // A node whose id another node has taken still has its name.
+        let name = format!("node-{id}");
+        let nodes = self
+            .peers()
+            .filter(|it| it.id() == Some(id) || it.name() == name);
+        let keys = nodes.flat_map(|it| it.get(REPLACES).into_iter().chain([it.key()]));
+        keys.map(str::to_owned).collect()
+    }
+
+    /// Removes a key of a node, like [`remove`](Self::remove).
+    pub(crate) fn remove_node(&mut self, id: u64, key: &str) -> bool {
+        self.remove(
+            Record::new(key)
+                .with("id", id)
+                .with("name", format!("node-{id}")),
+        )
     }
 }
 
@@ -282,6 +336,10 @@ fn unescaped(value: &str) -> String {
 
 /// Field of a node that replaces a member: the key of that member.
 pub const REPLACES: &str = "replaces";
+/// Field of a token: the key of the administrator who has created it.
+pub(crate) const ISSUER: &str = "issuer";
+/// Field of a token: the key of the peer that has joined with it.
+pub(crate) const USED: &str = "used";
 const HEAD: &str = "blixard-admission 1";
 const PEER: &str = "peer";
 const REMOVED: &str = "removed";
@@ -311,10 +369,13 @@ mod tests {
         admission.token("AA", "01", 60).unwrap();
         let ada = Record::new("01").with("name", "ada").with("role", "viewer");
         admission.admit("aa", ada.clone()).unwrap();
-        // The first answer may be lost until the token has expired.
-        admission.token("aa", "01", 200).unwrap();
-        let used = TokenError::Used("ada".to_owned());
-        assert_eq!(admission.token("aa", "02", 60), Err(used));
+        // Only the peer itself can repeat the call, and only until the token expires.
+        admission.token("01", "01", 99).unwrap();
+        assert_eq!(admission.token("01", "01", 100), Err(TokenError::Expired));
+        for (proved, named) in [("aa", "01"), ("aa", "02"), ("01", "02")] {
+            let used = TokenError::Used("ada".to_owned());
+            assert_eq!(admission.token(proved, named, 60), Err(used));
+        }
         admission.add_token(token("cc", 100), 50).unwrap();
         let other = ada.clone().with("id", 4);
         let in_use = TokenError::KeyInUse("ada".to_owned());
@@ -325,6 +386,26 @@ mod tests {
         for token in ["aa", "cc"] {
             let refused = admission.admit(token, ada.clone());
             assert!(matches!(refused, Err(TokenError::KeyInUse(_))));
+        }
+    }
+
+    #[test]
+    fn a_token_ends_with_any_peer_that_may_have_issued_it() {
+        for (records, is_valid) in [
+            ("token issuer=01\nremoved key=01", false),
+            ("removed key=01\ntoken issuer=01", false),
+            ("token issuer=01\nremoved key=02 role=admin", true),
+            ("token\nremoved key=02 role=admin", false),
+            ("token\nremoved key=02", false),
+            ("token\nremoved key=02 role=viewer", true),
+            ("token\nremoved id=2 key=02", true),
+            ("removed key=02 role=admin\ntoken", true),
+        ] {
+            let text = format!("{HEAD}\n{records}").replace("token", "token expires=9 key=aa");
+            let mut admission: Admission = text.parse().unwrap();
+            assert_eq!(admission.token("aa", "03", 0).is_ok(), is_valid, "{text}");
+            admission.remove_node(9, "09");
+            assert_eq!(admission.to_string().contains("token"), is_valid, "{text}");
         }
     }
 

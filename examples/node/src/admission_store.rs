@@ -9,21 +9,25 @@ use std::{
 use blixard_raft_cluster::{
     api::{Found, KvError, Node as _},
     kv::RESERVED,
-    node::Replica,
+    node::{Failure, Replica},
 };
 use blixard_rpc::{Result, Status, status::OneLine};
 use blixard_services::{
     auth::Role,
     cluster::{JoinResponse, NewPeer, NodeSettings, TokenRecord, TokenUse},
 };
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{
+    sync::{Mutex, Semaphore},
+    time::sleep,
+};
 
 use crate::{
-    admission::{Admission, REPLACES, Record, TokenError},
+    admission::{Admission, ISSUER, REPLACES, Record, TokenError},
     authority::{Authority, CLIENT_VALIDITY, NODE_VALIDITY},
     config::MemberSettings,
     gate::Gate,
     peers,
+    revoked::Revoked,
 };
 
 /// The [`Admission`] in the replicated map. Clones share the same state.
@@ -36,6 +40,14 @@ struct Inner {
     gate: Gate,
     /// Changes are made one after another, because each of them replaces the whole value.
     turn: Semaphore,
+    /// Locked from reading a value until it is applied, so that no older value follows a newer one.
+    applied: Mutex<Applied>,
+}
+
+#[derive(Debug, Default)]
+struct Applied {
+    admission: Admission,
+    revoked: Option<Revoked>,
 }
 
 impl AdmissionStore {
@@ -46,7 +58,21 @@ impl AdmissionStore {
             replica,
             gate,
             turn: Semaphore::new(1),
+            applied: Mutex::default(),
         }))
+    }
+
+    /// Creates the store of a node with this data folder, and applies the stored roles. The node
+    /// must not serve before, because its access file may list removed peers.
+    pub(crate) async fn open(
+        replica: Arc<Replica>,
+        gate: Gate,
+        data: &Path,
+    ) -> Result<Self, Failure> {
+        let store = Self::new(replica, gate);
+        store.0.applied.lock().await.revoked = Some(Revoked::open(data)?);
+        store.refresh().await?;
+        Ok(store)
     }
 
     /// Returns the copy of this member, which may be outdated.
@@ -83,24 +109,16 @@ impl AdmissionStore {
         if admission != before {
             let written = self.0.replica.put(key(), admission.to_string()).await;
             written.map_err(failed)?;
-            self.apply(admission);
+            self.refresh().await?;
         }
         Ok(done)
     }
 
     /// Applies the changes of all members to the roles of this node, until the node stops.
     pub async fn follow(self) {
-        let mut applied = Admission::default();
         loop {
-            match self.local().await {
-                Ok(admission) if admission != applied => {
-                    applied = admission.clone();
-                    self.apply(admission);
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::warn!(error = %OneLine(&error), "the roles of the cluster cannot be read")
-                }
+            if let Err(error) = self.refresh().await {
+                tracing::warn!(error = %OneLine(&error), "the roles of the cluster cannot be read");
             }
             sleep(INTERVAL).await;
         }
@@ -112,7 +130,21 @@ impl AdmissionStore {
     ///
     /// Returns an error if the copy cannot be read.
     pub async fn refresh(&self) -> Result<()> {
-        self.apply(self.local().await?);
+        let applied = &mut *self.0.applied.lock().await;
+        // The value is at least as new as the first status, and no newer than the second.
+        let before = self.0.replica.status().await.map_err(failed)?;
+        let mut admission = self.local().await?;
+        let after = self.0.replica.status().await.map_err(failed)?;
+        if let Some(revoked) = &applied.revoked {
+            revoked.complete(&mut admission, before.applied);
+        }
+        if admission != applied.admission {
+            applied.admission = admission.clone();
+            self.apply(admission);
+        }
+        if let Some(revoked) = &mut applied.revoked {
+            revoked.save(&applied.admission, after.last).await;
+        }
         Ok(())
     }
 
@@ -128,6 +160,16 @@ impl AdmissionStore {
     ///
     /// Returns `ALREADY_EXISTS` if the id in the token belongs to a node, or `INVALID_ARGUMENT` with the name of the invalid setting.
     pub async fn add_token(&self, new: &TokenRecord, members: &[u64]) -> Result<SystemTime> {
+        self.add_token_of(None, new, members).await
+    }
+
+    /// Adds a token that ends when the peer with the key `issuer` is removed.
+    pub(crate) async fn add_token_of(
+        &self,
+        issuer: Option<&str>,
+        new: &TokenRecord,
+        members: &[u64],
+    ) -> Result<SystemTime> {
         let token = &new.token;
         let role = peers::role_of(token.role)?;
         let valid_for = token.valid_for.unwrap_or(VALID_FOR);
@@ -150,6 +192,7 @@ impl AdmissionStore {
         let expires = now() + valid_for.as_secs().max(1);
         let mut record = Record::new(&new.key)
             .with("role", role)
+            .with(ISSUER, issuer.unwrap_or_default())
             .with("expires", expires);
         if let Some(id) = token.id {
             record = record.with("id", id);
@@ -196,6 +239,7 @@ impl AdmissionStore {
         self.change(|admission| {
             let stored = admission.token(&token.key, &peer.key, now());
             let stored = stored.map_err(refused)?;
+            let key = stored.key().to_owned();
             let role = stored.role().ok_or_else(|| {
                 Status::unimplemented(
                     "the token was created by a later release: install it on all nodes",
@@ -234,11 +278,23 @@ impl AdmissionStore {
                 return Err(refused(TokenError::KeyInUse(name)));
             }
             let response = issue(&authority, peer, &record, role, names)?;
-            admission.admit(&token.key, record).map_err(refused)?;
+            admission.admit(&key, record).map_err(refused)?;
             Ok(response)
         })
         .await
     }
+}
+
+/// Checks that the cluster has never removed a key of a node. Otherwise, the description of the
+/// node in the configuration file may be outdated.
+pub(crate) async fn check_configured(replica: &Replica, id: u64) -> Result<(), KvError> {
+    let admission = parsed(Ok(replica.get(key()).await?))?;
+    if admission.removed().any(|it| it.id() == Some(id)) {
+        return Err(KvError::Other(Status::failed_precondition(format!(
+            "node {id} was removed or replaced before: use `member add` or `member replace`"
+        ))));
+    }
+    Ok(())
 }
 
 /// Returns the key of the node with this id.
@@ -303,7 +359,7 @@ fn check_host(host: &str) -> Result<()> {
 fn refused(error: TokenError) -> Status {
     match error {
         TokenError::Unknown => Status::permission_denied(
-            "the cluster does not know this token: create a new one with `node token`",
+            "the cluster does not know this token, or has revoked it: create a new one with `node token`",
         ),
         TokenError::Expired => {
             Status::failed_precondition("the token has expired: create a new one with `node token`")
@@ -315,7 +371,7 @@ fn refused(error: TokenError) -> Status {
             "this is the key of {name} already: join with a new, empty folder"
         )),
         TokenError::TooMany => Status::resource_exhausted(
-            "the cluster has too many tokens: wait until old ones have expired",
+            "the cluster has too many tokens: revoke some with `node token --revoke`",
         ),
     }
 }

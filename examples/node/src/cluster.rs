@@ -12,13 +12,19 @@ use std::{
 
 use blixard_raft_cluster::node::{Members, Replica};
 use blixard_raft_transport::{Transport, openraft::MemberInfo};
-use blixard_rpc::{CallOptions, Code, Context, Result, Status, Streaming};
+use blixard_rpc::{
+    CallOptions, Code, Context, Dispatch, Layer as _, Peer, Result, Status, Streaming,
+    call::{Request, Response, Standing},
+    codec::Codec,
+    method::{MethodDescriptor, ServiceDescriptor},
+    status::OneLine,
+};
 use blixard_services::{
     cluster::{
         AddResponse, BackUpResponse, BackupContent, ClusterAdmin, ClusterAdminClient,
-        CreateTokenResponse, ForwardResponse, JoinResponse, ListResponse, NewMember, NewPeer,
-        NewToken, Operation, Outcome, RemoveResponse, ReplaceResponse, RevokeResponse, TokenRecord,
-        TokenUse, TransferResponse,
+        ClusterAdminServer, CreateTokenResponse, ForwardResponse, JoinResponse, ListResponse,
+        NewMember, NewPeer, NewToken, Operation, Outcome, RemoveResponse, ReplaceResponse,
+        RevokeResponse, TokenRecord, TokenUse, TransferResponse,
     },
     node::{NodeHealth as _, NodeHealthClient},
     status::ClusterSource as _,
@@ -27,7 +33,7 @@ use blixard_services::{
 use tokio::time::sleep;
 
 use crate::{
-    admission::{REPLACES, Record},
+    admission::{Admission, REPLACES, Record},
     admission_store::AdmissionStore,
     archive,
     authority::KEY_FILE,
@@ -37,6 +43,7 @@ use crate::{
     peers,
     provide::{self, Provided},
     token::Token,
+    tokens::{self, TokenInfo, Tokens, TokensClient},
 };
 
 /// Implementation of the cluster service on a node.
@@ -44,7 +51,11 @@ use crate::{
 /// The leader performs all operations, and the other members forward them. An operation that has begun continues if its caller disconnects,
 /// so that it is not left half done. If the leader fails, the same operation can be repeated.
 #[derive(Clone)]
-pub struct ClusterHost(Arc<Parts>);
+pub struct ClusterHost(
+    Arc<Parts>,
+    /// Key of the client for which this clone performs a call, if it is known.
+    Option<String>,
+);
 
 /// Parts of a node that the cluster service uses.
 pub struct Parts {
@@ -76,42 +87,89 @@ impl ClusterHost {
     pub fn new(parts: Parts) -> Self {
         // Fails if no backup was interrupted.
         let _ = fs::remove_dir_all(&parts.copies);
-        Self(Arc::new(parts))
+        Self(Arc::new(parts), None)
     }
 
-    /// Performs an operation on the leader. During an election, the operation waits for the new leader.
-    async fn perform(&self, operation: Operation) -> Result<Outcome> {
+    fn called_by(&self, caller: Option<String>) -> Self {
+        Self(Arc::clone(&self.0), caller)
+    }
+
+    fn caller(&self) -> Option<&str> {
+        self.1.as_deref()
+    }
+
+    /// Calls `attempt` with the id of the leader. During an election, waits for the new leader.
+    async fn on_leader<T, F: Future<Output = Result<T>>>(
+        &self,
+        attempt: impl Fn(u64) -> F,
+    ) -> Result<T> {
         let give_up = Instant::now() + ELECTION_PATIENCE;
         loop {
             let done = match self.0.status.leader() {
-                Some(id) if id == self.id() => self.lead(operation.clone()).await,
-                Some(id) => self.ask(id, operation.clone()).await,
+                Some(id) => attempt(id).await,
                 None => Err(self.no_leader()),
             };
             match done {
-                // The leader has removed this member, and its role, before it could answer.
-                Err(status)
-                    if status.code() == Code::PermissionDenied
-                        && operation == Operation::Remove(self.id()) =>
-                {
-                    return Ok(Outcome::Done(true));
-                }
-                Err(status) if status.code() == Code::Unavailable && Instant::now() < give_up => {
-                    sleep(PAUSE).await;
-                }
+                Err(status) if status.code() == Code::Unavailable && Instant::now() < give_up => {}
                 done => return done,
             }
+            sleep(PAUSE).await;
         }
     }
 
+    /// Performs an operation on the leader.
+    async fn perform(&self, operation: Operation) -> Result<Outcome> {
+        let operation = &operation;
+        let done = self.on_leader(|leader| async move {
+            match leader == self.id() {
+                true => self.lead(operation.clone()).await,
+                false => self.ask(leader, operation.clone()).await,
+            }
+        });
+        match done.await {
+            // The leader has removed this member, and its role, before it could answer.
+            Err(status)
+                if status.code() == Code::PermissionDenied
+                    && status.message() != CALLER_REMOVED
+                    && *operation == Operation::Remove(self.id()) =>
+            {
+                Ok(Outcome::Done(true))
+            }
+            done => done,
+        }
+    }
+
+    /// Revokes a token on the leader, or lists all tokens.
+    async fn tokens(&self, revoke: Option<String>) -> Result<Vec<TokenInfo>> {
+        let revoke = &revoke;
+        let done = self.on_leader(|leader| async move {
+            if leader == self.id() {
+                return Tokens::forward(self, revoke.clone()).await;
+            }
+            let leader = TokensClient::new(self.0.directory.channel(leader)?);
+            leader.forward(revoke.clone()).await
+        });
+        done.await
+    }
+
     async fn ask(&self, leader: u64, operation: Operation) -> Result<Outcome> {
-        let leader = ClusterAdminClient::new(self.0.directory.channel(leader)?);
+        let mut leader = ClusterAdminClient::new(self.0.directory.channel(leader)?);
+        if let Some(caller) = self.caller() {
+            leader = leader.with(CallOptions::new().metadata(CALLER, caller));
+        }
         let cx = Context::with_deadline(OPERATION_DEADLINE);
         Ok(leader.forward(&cx, operation).await?.outcome)
     }
 
     /// Performs an operation on this member, which is the leader.
     async fn lead(&self, operation: Operation) -> Result<Outcome> {
+        // The member that has checked the caller's role may not know the latest removals.
+        if let Some(caller) = self.caller()
+            && operation != Operation::List
+            && self.0.admissions.current().await?.is_removed(caller)
+        {
+            return Err(Status::permission_denied(CALLER_REMOVED));
+        }
         let host = self.clone();
         let work = tokio::spawn(async move {
             let done = match operation {
@@ -166,12 +224,6 @@ impl ClusterHost {
         self.0.directory.member(id).ok()
     }
 
-    /// Returns whether a node is a member or has joined.
-    async fn is_known(&self, id: u64) -> Result<bool> {
-        let admission = self.0.admissions.current().await?;
-        Ok(self.member(id).is_some() || admission.node(id).is_some())
-    }
-
     fn is_voter(&self, id: u64) -> bool {
         let members = self.0.replica.membership().members();
         members.get(&id).is_some_and(|it| it.is_voter)
@@ -208,58 +260,105 @@ impl ClusterHost {
             }
         };
         // Also completes a replacement that was interrupted here.
-        if let Some(replaced) = joined.get(REPLACES) {
-            let (replaced, joined) = (Record::new(replaced).with("id", id), joined.clone());
-            self.0
-                .admissions
-                .change(|admission| {
-                    admission.remove(replaced);
-                    admission.set_peer(joined.with(REPLACES, ""));
-                    Ok(())
-                })
-                .await?;
+        let is_admitted = self.0.admissions.change(|admission| {
+            let Some(joined) = admission.peer(joined.key()).cloned() else {
+                return Ok(false);
+            };
+            if joined.get(REPLACES).is_some() {
+                for key in admission
+                    .keys_of_node(id)
+                    .iter()
+                    .filter(|it| !joined.has_key(it))
+                {
+                    admission.remove_node(id, key);
+                }
+                admission.set_peer(joined.with(REPLACES, "").with("id", id));
+            }
+            Ok(true)
+        });
+        if !is_admitted.await? {
+            self.0.replica.membership().remove(id).await?;
+            return Err(removed_meanwhile(id));
         }
         Ok(is_new)
     }
 
-    /// Adds a node. If the caller describes the node, it needs no token.
+    /// Adds a node. If the caller describes the node, it needs no token. Such a node gets its role
+    /// after it has become a voter, so that a failed call grants nothing.
     async fn add_member(&self, new: &NewMember) -> Result<bool> {
-        let mut new = new.clone();
-        if new.key.is_empty() && !self.is_known(new.id).await? {
-            // The node is one of those with which the cluster began, but a restored cluster does not know it.
-            if let Some(configured) = self.0.directory.configured(new.id) {
-                new = peers::described(configured);
+        let admission = self.0.admissions.current().await?;
+        let id = new.id;
+        let Some(node) = self.without_token(new, &admission)? else {
+            return self.enter(id).await;
+        };
+        let (membership, is_new) = (self.0.replica.membership(), !self.is_voter(id));
+        if let Err(status) = membership.add(id, peers::info(&node)).await {
+            // A learner would receive the data of the cluster. `ABORTED` means that another call
+            // may still be adding it.
+            if admission.is_removed(node.key())
+                && status.code() != Code::Aborted
+                && !self.is_voter(id)
+                && let Err(error) = membership.remove(id).await
+            {
+                tracing::warn!(member = id, error = %OneLine(&error), "a removed node may still be a learner");
             }
+            return Err(status);
         }
-        if !new.key.is_empty() {
-            let node = peers::node(&new)?;
-            let member = self.member(new.id).map(|it| it.key.to_string());
-            self.0
-                .admissions
-                .change(|admission| {
-                    let joined = admission.node(new.id).map(|it| it.key().to_owned());
-                    match member.or(joined) {
-                        Some(key) if key == node.key() => {}
-                        Some(_) => return Err(peers::in_use(new.id)),
-                        None => admission.set_peer(node),
-                    }
-                    Ok(())
-                })
-                .await?;
-        }
-        self.enter(new.id).await
+        let granted = self.0.admissions.change(|admission| {
+            self.member(id).ok_or_else(|| removed_meanwhile(id))?;
+            admission.set_peer(node);
+            Ok(is_new)
+        });
+        granted.await
     }
 
-    async fn remove_member(&self, id: u64) -> Result<bool> {
-        let admission = self.0.admissions.current().await?;
-        let member = self.member(id);
-        let key = member.as_ref().map(|it| it.key.to_string());
-        // If an earlier attempt was interrupted, only the role is left.
-        let key = key.or_else(|| Some(admission.node(id)?.key().to_owned()));
-        let key = key.or_else(|| Some(self.0.directory.configured(id)?.key.to_string()));
-        let Some(key) = key else {
-            return Ok(false);
+    /// Returns the record for a node that `Add` has to admit, or `None` if there is no such node.
+    fn without_token(&self, new: &NewMember, admission: &Admission) -> Result<Option<Record>> {
+        let (id, member) = (new.id, self.member(new.id));
+        let joined = admission.node(id);
+        if !new.key.is_empty() {
+            let node = peers::node(new)?;
+            let holder = member.map(|it| it.key.to_string());
+            let holder = holder.as_deref().or_else(|| joined.map(Record::key));
+            if holder.is_some_and(|key| !node.has_key(key)) {
+                return Err(peers::in_use(id));
+            }
+            return Ok(joined.is_none().then_some(node));
+        }
+        if joined.is_some() {
+            return Ok(None);
+        }
+        if let Some(member) = member {
+            // An earlier call may have been interrupted.
+            let standing = self.0.gate.standing(&Peer::Key(*member.key.as_bytes()));
+            let is_done = self.is_voter(id) && standing == Some(Standing::Node);
+            return (!is_done)
+                .then(|| peers::node(&peers::described(&member)))
+                .transpose();
+        }
+        // The node is one of those with which the cluster began. The configuration file counts only
+        // if the cluster knows no later key for the id.
+        let Some(configured) = self.0.directory.configured(id) else {
+            return Ok(None);
         };
+        let node = peers::node(&peers::described(configured))?;
+        let last = admission.removed().filter(|it| it.id() == Some(id)).last();
+        if last.map_or_else(
+            || admission.is_removed(node.key()),
+            |it| !it.has_key(node.key()),
+        ) {
+            return Err(Status::failed_precondition(format!(
+                "the key of node {id} in the configuration file was revoked: create a token with `node token --role node --id {id}`, and use it on the node with `node join`"
+            )));
+        }
+        Ok(Some(node))
+    }
+
+    /// Removes a node, and all nodes that have joined to replace it.
+    async fn remove_member(&self, id: u64) -> Result<bool> {
+        // Confirms that this member leads, and so knows the current members.
+        self.0.admissions.current().await?;
+        let member = self.member(id);
         if member.is_some() {
             if id == self.id() {
                 self.hand_over().await?;
@@ -267,14 +366,18 @@ impl ClusterHost {
             }
             self.0.replica.membership().remove(id).await?;
         }
-        let removed = Record::new(&key).with("id", id);
-        let removed = removed.with("name", format!("node-{id}"));
-        let revoked = self
-            .0
-            .admissions
-            .change(|it| Ok(it.remove(removed)))
-            .await?;
-        Ok(revoked || member.is_some())
+        let changed = self.0.admissions.change(|admission| {
+            let mut keys = admission.keys_of_node(id);
+            // If an earlier attempt was interrupted, only the role is left.
+            let configured = self.0.directory.configured(id).filter(|_| keys.is_empty());
+            keys.extend(member.as_ref().or(configured).map(|it| it.key.to_string()));
+            let mut changed = member.is_some();
+            for key in keys {
+                changed |= admission.remove_node(id, &key);
+            }
+            Ok(changed)
+        });
+        changed.await
     }
 
     /// Transfers the leadership to the voter with the longest log.
@@ -379,7 +482,10 @@ impl ClusterHost {
 
     async fn store_token(&self, token: &TokenRecord) -> Result<std::time::SystemTime> {
         let members: Vec<u64> = self.0.directory.members().iter().map(|it| it.id).collect();
-        self.0.admissions.add_token(token, &members).await
+        self.0
+            .admissions
+            .add_token_of(self.caller(), token, &members)
+            .await
     }
 
     async fn admit(&self, token: TokenUse) -> Result<JoinResponse> {
@@ -398,7 +504,7 @@ impl ClusterHost {
             node.access = self
                 .0
                 .gate
-                .text()
+                .file_for_node()
                 .map_err(|error| Status::internal(error.to_string()))?;
             let key = self.0.authority.join(KEY_FILE);
             node.authority_key = fs::read_to_string(&key)
@@ -488,7 +594,9 @@ impl ClusterAdmin for ClusterHost {
     }
 
     async fn create_token(&self, token: NewToken) -> Result<CreateTokenResponse> {
-        let members = self.0.directory.members();
+        let mut members = self.0.directory.members();
+        // This member comes first, because only its access file may list the issuer.
+        members.sort_by_key(|it| it.id != self.id());
         let members = members.iter().filter_map(|it| Some((it.key, it.iroh?)));
         let text = Token::new(members);
         if text.members.is_empty() {
@@ -541,7 +649,14 @@ impl ClusterAdmin for ClusterHost {
     async fn forward(&self, cx: &Context, operation: Operation) -> Result<ForwardResponse> {
         let enters = matches!(operation, Operation::Enter(_));
         let members = self.0.transport.members();
-        if !enters && !members.iter().any(|it| it.is(cx.peer())) {
+        let sender = members.iter().find(|it| it.is(cx.peer())).map(|it| it.id());
+        // The transport also knows former members from the configuration file. They may only ask
+        // for the members, and complete their own removal.
+        let is_permitted = |id| {
+            self.0.directory.has_id(id)
+                || [Operation::List, Operation::Remove(id)].contains(&operation)
+        };
+        if !enters && !sender.is_some_and(is_permitted) {
             return Err(Status::permission_denied(
                 "only members of the cluster can forward operations",
             ));
@@ -553,8 +668,53 @@ impl ClusterAdmin for ClusterHost {
         if self.0.status.leader() != Some(self.id()) {
             return Err(Status::unavailable("this member is not the leader"));
         }
-        let outcome = self.lead(operation).await?;
+        let caller = cx.metadata().get(CALLER).filter(|it| peers::is_key(it));
+        let outcome = self
+            .called_by(caller.map(str::to_owned))
+            .lead(operation)
+            .await?;
         Ok(ForwardResponse { outcome })
+    }
+}
+
+impl Tokens for ClusterHost {
+    async fn list(&self) -> Result<Vec<TokenInfo>> {
+        self.tokens(None).await
+    }
+
+    async fn revoke(&self, id: String) -> Result<TokenInfo> {
+        self.tokens(Some(id)).await?.pop().ok_or_else(unexpected)
+    }
+
+    async fn forward(&self, revoke: Option<String>) -> Result<Vec<TokenInfo>> {
+        let admissions = self.0.admissions.clone();
+        let Some(id) = revoke else {
+            return Ok(tokens::list(&admissions.current().await?));
+        };
+        // A change keeps its turn until it is written, also if the caller disconnects.
+        let work =
+            tokio::spawn(async move { admissions.change(|it| tokens::revoke(it, &id)).await });
+        let revoked = work
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        Ok(vec![revoked?])
+    }
+}
+
+/// Serves [`ClusterAdmin`] with the identity of each caller, which most of its methods do not
+/// receive.
+impl Dispatch for ClusterHost {
+    async fn dispatch(&self, request: Request) -> Result<Response> {
+        let host = self.called_by(self.0.gate.key_of(&request.peer));
+        ClusterAdminServer::new(host).dispatch(request).await
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        ClusterAdminServer::new(self.clone()).codec(service)
+    }
+
+    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
+        ClusterAdminServer::new(self.clone()).resolve(path)
     }
 }
 
@@ -578,12 +738,19 @@ fn no_member(id: u64) -> Status {
     ))
 }
 
+fn removed_meanwhile(id: u64) -> Status {
+    Status::aborted(format!("node {id} was removed while it was being added"))
+}
+
 fn unexpected() -> Status {
     Status::internal(
         "the leader has answered another question: install the same release on all nodes",
     )
 }
 
+/// Metadata of `Forward`: the key of the client for which a member forwards an operation.
+const CALLER: &str = "blixard-caller";
+const CALLER_REMOVED: &str = "the cluster has removed the key of the caller";
 /// Maximum time to wait for a new leader.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum duration of an operation on the leader. A new member receives all data of the cluster in this time, or continues in a further

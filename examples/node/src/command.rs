@@ -48,13 +48,18 @@ pub enum NodeCommand {
         /// Folder that `init` has created
         folder: PathBuf,
     },
-    /// Creates a token with which one node or client can join the cluster
-    #[command(after_help = "Examples:\n  blixard node token demo --role operator")]
+    /// Creates a token with which one node or client can join the cluster; lists or revokes tokens
+    #[command(
+        after_help = "Examples:\n  blixard node token demo --role operator\n  blixard node token demo --list\n  blixard node token demo --revoke ID"
+    )]
     Token(Token),
     /// Joins a cluster with a token, and writes the files of this node or client
-    #[command(after_help = "Examples:\n  blixard node join TOKEN demo")]
+    #[command(
+        after_help = "Examples:\n  blixard node join TOKEN demo\n  blixard node join @token.txt demo"
+    )]
     Join {
-        /// The line that `node token` has printed
+        /// The line that `node token` has printed; @FILE reads it from a file, and - from standard
+        /// input, so that other users do not see it in the list of processes
         token: String,
         /// New folder for the files
         folder: PathBuf,
@@ -134,7 +139,11 @@ impl NodeCommand {
             Self::Run { file } => node::run(&file).await,
             Self::Check { file } => check::run(&file),
             Self::Begin { folder } => status::begin(&folder).await,
-            Self::Token(token) => member::token(&token.folder, new_token(&token)).await,
+            Self::Token(token) => match (token.role, &token.revoke) {
+                (Some(role), _) => member::token(&token.folder, new_token(&token, role)).await,
+                (None, Some(id)) => member::revoke_token(&token.folder, id).await,
+                (None, None) => member::list_tokens(&token.folder).await,
+            },
             Self::Join {
                 token,
                 folder,
@@ -165,8 +174,8 @@ pub struct Token {
     #[arg(default_value_os_t = default_folder())]
     folder: PathBuf,
     /// Role of the new peer
-    #[arg(long)]
-    role: Role,
+    #[arg(long, required_unless_present = "manage")]
+    role: Option<Role>,
     /// Time after which the token is rejected, such as 30m or 7d
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = member::duration)]
     expires: Duration,
@@ -176,6 +185,12 @@ pub struct Token {
     /// The new node replaces the lost node with this id
     #[arg(long, requires = "id")]
     replace: bool,
+    /// Lists the tokens, without their secrets
+    #[arg(long, group = "manage", conflicts_with_all = ["role", "expires", "id", "replace"])]
+    list: bool,
+    /// Revokes a token; accepts its id, the token itself, @FILE, or - for standard input
+    #[arg(long, value_name = "ID", group = "manage", conflicts_with_all = ["role", "expires", "id", "replace"])]
+    revoke: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -186,9 +201,9 @@ enum Role {
     Viewer,
 }
 
-fn new_token(token: &Token) -> NewToken {
+fn new_token(token: &Token, role: Role) -> NewToken {
     NewToken {
-        role: match token.role {
+        role: match role {
             Role::Node => PeerRole::Node,
             Role::Admin => PeerRole::Admin,
             Role::Operator => PeerRole::Operator,

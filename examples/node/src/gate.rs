@@ -12,7 +12,7 @@ use std::{
 use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{
     Dispatch, Layer, Peer, Result, Status,
-    call::{Request, Response, Standing},
+    call::{KeyId, Request, Response, Standing},
     codec::Codec,
     method::{MethodDescriptor, ServiceDescriptor},
 };
@@ -21,7 +21,7 @@ use serde::Deserialize;
 use toml::Value;
 
 use crate::{
-    admission::{Admission, Record},
+    admission::{Admission, ISSUER, Record, USED},
     quoted::quoted,
     token::hex,
 };
@@ -41,7 +41,7 @@ pub struct Gate(Arc<Inner>);
 struct Inner {
     access: Access,
     roles: Mutex<Sources>,
-    /// Public keys of the tokens.
+    /// Keys that may call `Join`.
     tokens: RwLock<BTreeSet<String>>,
 }
 
@@ -52,6 +52,8 @@ struct Sources {
     admission: Admission,
     /// Nodes that only another member has named, by their keys.
     introduced: BTreeMap<String, Record>,
+    /// Roles that result from the other fields.
+    peers: Peers,
 }
 
 impl Gate {
@@ -63,9 +65,10 @@ impl Gate {
     pub fn open(file: &Path, policy: Policy) -> Result<Self, Failure> {
         let (text, peers) = read(file)?;
         Ok(Self(Arc::new(Inner {
-            access: Access::new(peers, policy),
+            access: Access::new(peers.clone(), policy),
             roles: Mutex::new(Sources {
                 file: text,
+                peers,
                 ..Sources::default()
             }),
             tokens: RwLock::default(),
@@ -102,12 +105,6 @@ impl Gate {
     ///
     /// Returns an error if no peer would have a role. The previous roles stay valid.
     pub fn set_admission(&self, admission: Admission) -> Result<(), Failure> {
-        let tokens = admission.tokens().map(|it| it.key().to_owned()).collect();
-        *self
-            .0
-            .tokens
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = tokens;
         self.change(|roles| roles.admission = admission)
     }
 
@@ -162,9 +159,36 @@ impl Gate {
     fn change(&self, change: impl FnOnce(&mut Sources)) -> Result<(), Failure> {
         let mut roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut roles);
-        let peers = Peers::parse(&roles.merged()?, "the roles of the cluster")?;
-        self.0.access.replace(peers);
+        roles.peers = Peers::parse(&roles.merged(true)?, "the roles of the cluster")?;
+        // The access files of the nodes can differ. A token works on the nodes on which its issuer
+        // could create it now.
+        let tokens = roles
+            .admission
+            .tokens()
+            .filter(|it| it.get(ISSUER).is_none_or(|it| roles.is_admin(it)));
+        let keys = tokens.flat_map(|it| it.get(USED).into_iter().chain([it.key()]));
+        let keys = keys.filter(|it| !roles.admission.is_removed(it));
+        *self
+            .0
+            .tokens
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = keys.map(str::to_owned).collect();
+        self.0.access.replace(roles.peers.clone());
         Ok(())
+    }
+
+    /// Returns the key to which the roles of a caller belong. A certificate can prove two keys.
+    pub(crate) fn key_of(&self, peer: &Peer) -> Option<String> {
+        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = KeyId::of(peer).min_by_key(|key| roles.peers.of_id(key).is_none());
+        key.map(|key| key.to_string())
+    }
+
+    /// Returns the access file for a new node. It lacks the clients that have joined, because the
+    /// file would still list them after their removal.
+    pub(crate) fn file_for_node(&self) -> Result<String, Failure> {
+        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        roles.merged(false)
     }
 
     /// Returns all roles in the format of the access file.
@@ -174,10 +198,10 @@ impl Gate {
     /// Returns an error if the access file is invalid.
     pub fn text(&self) -> Result<String, Failure> {
         let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
-        roles.merged()
+        roles.merged(true)
     }
 
-    /// Returns the public key of the token with which a caller has connected.
+    /// Returns the public key of a caller if it is the key of a token, or has joined with a token.
     #[must_use]
     pub fn token(&self, peer: &Peer) -> Option<String> {
         let Peer::Key(key) = peer else {
@@ -190,8 +214,13 @@ impl Gate {
 }
 
 impl Sources {
+    fn is_admin(&self, key: &str) -> bool {
+        let roles = key.parse().ok().and_then(|key| self.peers.of_id(&key));
+        roles.is_some_and(|it| it.covers(Role::Admin))
+    }
+
     /// Returns the roles from both sources, in the format of the access file.
-    fn merged(&self) -> Result<String, Failure> {
+    fn merged(&self, with_joined_clients: bool) -> Result<String, Failure> {
         let File { mut peers } = toml::from_str(&self.file)?;
         let key = |peer: &toml::Table| {
             let key = peer.get("key").and_then(Value::as_str);
@@ -203,7 +232,11 @@ impl Sources {
         let introduced = self.introduced.values();
         let introduced = introduced
             .filter(|it| !removed.contains(it.key()) && self.admission.peer(it.key()).is_none());
-        for peer in self.admission.peers().chain(introduced) {
+        let joined = self
+            .admission
+            .peers()
+            .filter(|it| with_joined_clients || it.role() == Some(Role::Node));
+        for peer in joined.chain(introduced) {
             let Some(role) = peer.role().filter(|_| !listed.contains(peer.key())) else {
                 continue;
             };
@@ -317,7 +350,7 @@ mod tests {
             admission,
             ..Sources::default()
         };
-        let peers = Peers::parse(&sources.merged().unwrap(), "merged").unwrap();
+        let peers = Peers::parse(&sources.merged(true).unwrap(), "merged").unwrap();
         let of = |key| peers.of(&[key; 32]).cloned();
         (1..=4)
             .map(|key| of(key).map(|it| (it.name, it.roles)))

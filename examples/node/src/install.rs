@@ -21,7 +21,8 @@ use crate::{Failure, authority, durable, init, join, status};
 /// Arguments of `node install`.
 #[derive(Args, Debug)]
 pub struct Options {
-    /// Joins a cluster with this line of `node token --role node`, instead of forming a new cluster
+    /// Joins a cluster with this line of `node token --role node`, instead of forming a new cluster;
+    /// @FILE reads it from a file, and - from standard input
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
     /// Host name or IP address at which other hosts reach this one; without it, a new cluster is limited to this host

@@ -29,7 +29,9 @@ use crate::{
 };
 
 /// Joins the cluster that has created the token, and writes the files of the new node or client to `folder`. If an attempt was interrupted,
-/// the next one continues with the same keys.
+/// the next one continues with the same keys, until the token expires.
+///
+/// `token` is the token itself, `@FILE`, or `-` for standard input.
 ///
 /// `listen` is the host name or IP address of a new node. By default, this is the address with which this machine reaches the cluster.
 /// `port` is its UDP port for iroh and its TCP port for gRPC, and metrics use the next port.
@@ -65,7 +67,7 @@ pub(crate) async fn enrol(
     listen: Option<&str>,
     port: Option<u16>,
 ) -> Result<(String, Option<(u64, PathBuf)>), Failure> {
-    let token: Token = token.parse()?;
+    let token = Token::from_argument(token)?;
     create_folder(folder)?;
     let folder = folder.canonicalize()?;
     let keys = Keys::open(&folder)?;
@@ -78,7 +80,13 @@ pub(crate) async fn enrol(
         iroh: place.iroh.to_string(),
         grpc: place.url(),
     };
-    let admitted = admitted(&token, &peer).await?;
+    let admitted = match ask(&token, &token.secret, &peer).await? {
+        // This peer may have used the token and lost the response. Its own key proves that.
+        Err(used) if used.code() == Code::AlreadyExists => ask(&token, &keys.secret, &peer)
+            .await
+            .unwrap_or(Err(used))?,
+        answer => answer?,
+    };
     write_private(&keys.folder.join("certificate.pem"), &admitted.certificate)?;
     write_private(&folder.join(CERTIFICATE_FILE), &admitted.authority)?;
     let Some(id) = admitted.id else {
@@ -101,9 +109,14 @@ pub(crate) async fn enrol(
     Ok((admitted.cluster, Some((id, file))))
 }
 
-/// Asks the members in the token, one after another, to admit the peer.
-async fn admitted(token: &Token, peer: &NewPeer) -> Result<JoinResponse, Failure> {
-    let endpoint = bind(presets::Minimal, token.secret.clone()).await?;
+/// Asks the members in the token, one after another, to admit the peer. Connects with the key
+/// `secret`, and returns the first final answer.
+async fn ask(
+    token: &Token,
+    secret: &SecretKey,
+    peer: &NewPeer,
+) -> Result<Result<JoinResponse, Status>, Failure> {
+    let endpoint = bind(presets::Minimal, secret.clone()).await?;
     let connector = IrohConnector::new(endpoint.clone()).connect_timeout(CONNECT_TIMEOUT);
     let mut problems = String::new();
     let mut admitted = None;
@@ -127,8 +140,8 @@ async fn admitted(token: &Token, peer: &NewPeer) -> Result<JoinResponse, Failure
     }
     endpoint.close().await;
     match admitted {
-        Some(answer) => Ok(answer?),
-        None => Err(format!("no member of the cluster has accepted the token:{problems}").into()),
+        Some(answer) => Ok(answer),
+        None => Err(format!("no member of the cluster has accepted the token (a token has no role after it was revoked or its issuer was removed):{problems}").into()),
     }
 }
 

@@ -49,12 +49,14 @@ pub mod provide;
 mod quoted;
 pub mod recover;
 pub mod restore;
+mod revoked;
 pub mod show;
 pub mod status;
 pub mod store;
 mod systemd;
 mod template;
 pub mod token;
+pub mod tokens;
 mod x509;
 
 pub use blixard_raft_cluster::node::Failure;

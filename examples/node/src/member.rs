@@ -1,15 +1,26 @@
 //! Commands that list and change the members of a cluster. Changes return a description of their result.
 
-use std::{fmt::Write as _, path::Path, time::Duration};
+use std::{
+    fmt::Write as _,
+    path::Path,
+    time::{Duration, SystemTime},
+};
 
 use blixard_raft_cluster::node::Failure;
-use blixard_rpc::{Code, status::OneLine};
+use blixard_rpc::{Code, Status, status::OneLine};
 use blixard_services::cluster::{
     ClusterAdmin as _, ClusterAdminClient, ListResponse, MemberReachability, MemberStatus,
     NewMember, NewToken, PeerRole,
 };
 
-use crate::{files, program::program, quoted::quoted, status::Admin};
+use crate::{
+    files,
+    program::program,
+    quoted::quoted,
+    status::Admin,
+    token::Token,
+    tokens::{Tokens as _, TokensClient, id_of},
+};
 
 /// Returns the members and the clients that have joined, as a table or as JSON.
 ///
@@ -119,11 +130,82 @@ pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
     let created = admin.cluster().await?.create_token(token).await?;
     println!("{}", created.token);
     eprintln!(
-        "\nThe token is a secret and works once. {}",
+        "\nThe token is a secret and works once. Its id is {}. {}",
+        token_id(&created.token)?,
         next_step("TOKEN")
     );
     admin.close().await;
     Ok(())
+}
+
+/// Prints the tokens of the cluster.
+pub(crate) async fn list_tokens(folder: &Path) -> Result<(), Failure> {
+    let mut rows = vec![["id", "role", "expires", "used by", "issuer"].map(str::to_owned)];
+    for token in with_tokens(folder, |it| async move { it.list().await }).await? {
+        let left = token
+            .expires_at
+            .and_then(|it| it.duration_since(SystemTime::now()).ok());
+        let expires = match left.map(|it| it.as_secs().div_ceil(60)) {
+            None => "expired".to_owned(),
+            Some(minutes @ ..120) => format!("in {minutes}m"),
+            Some(minutes) => format!("in {}h", minutes.div_ceil(60)),
+        };
+        rows.push(
+            [token.id, token.role, expires, token.used_by, token.issuer].map(|it| or_dash(&it)),
+        );
+    }
+    print!("{}", aligned(&rows));
+    Ok(())
+}
+
+/// Revokes a token, which is given by its id or in a form that `join` accepts.
+pub(crate) async fn revoke_token(folder: &Path, token: &str) -> Result<(), Failure> {
+    let id = token_id(token)?;
+    let revoked = with_tokens(folder, |it| async move { it.revoke(id).await }).await?;
+    println!("the token {} was revoked", OneLine(&revoked.id));
+    if !revoked.used_by.is_empty() {
+        println!(
+            "{} has joined with it before; only `member rm` removes that peer",
+            OneLine(&revoked.used_by)
+        );
+    }
+    Ok(())
+}
+
+fn token_id(argument: &str) -> Result<String, String> {
+    if argument.bytes().all(|it| it.is_ascii_hexdigit()) {
+        return Ok(argument.to_owned());
+    }
+    let key = Token::from_argument(argument)?.secret.public();
+    Ok(id_of(&key.to_string()).to_owned())
+}
+
+async fn with_tokens<T, F: Future<Output = Result<T, Status>>>(
+    folder: &Path,
+    call: impl FnOnce(TokensClient) -> F,
+) -> Result<T, Failure> {
+    let admin = Admin::of(folder).await?;
+    // The folder may not know the leader, and may list nodes that are down.
+    let members = admin.cluster().await?.list().await?.members;
+    let known = members
+        .iter()
+        .filter_map(|it| Some((it, admin.channels.get(&it.id)?)));
+    let best = known.max_by_key(|(it, _)| {
+        (
+            it.status == MemberStatus::Leader,
+            it.reachable == MemberReachability::Reachable,
+        )
+    });
+    let (_, channel) = best.ok_or("the folder knows no member: run `member ls` first")?;
+    let done = call(TokensClient::new(channel.clone())).await;
+    admin.close().await;
+    done.map_err(|status| match status.code() {
+        // A leader of an earlier release has no rule for the forwarded call, and denies it.
+        Code::Unimplemented | Code::PermissionDenied => {
+            format!("{status}; the command needs this release on all nodes").into()
+        }
+        _ => status.into(),
+    })
 }
 
 fn next_step(token: &str) -> String {
@@ -151,10 +233,6 @@ fn table(list: &ListResponse) -> String {
     let mut rows =
         vec![["id", "role", "reachable", "iroh", "grpc", "data folder"].map(str::to_owned)];
     for member in &list.members {
-        let or_dash = |text: &str| match text {
-            "" => "-".to_owned(),
-            text => OneLine(text).to_string(),
-        };
         rows.push([
             member.id.to_string(),
             status(member.status).to_owned(),
@@ -174,6 +252,13 @@ fn table(list: &ListResponse) -> String {
         text += &format!("\n{}", aligned(&rows));
     }
     text
+}
+
+fn or_dash(text: &str) -> String {
+    match text {
+        "" => "-".to_owned(),
+        text => OneLine(text).to_string(),
+    }
 }
 
 /// Aligns the columns of a table.

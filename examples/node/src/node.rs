@@ -21,7 +21,7 @@ use blixard_rpc::{
 };
 use blixard_services::{
     auth::{Access, Policy, Role},
-    cluster::ClusterAdminServer,
+    cluster::ClusterAdminService,
     data_folder::DataFolder,
     image::{self, ImageConfig, ImageFormat, ImageHost, Images as _, Provider},
     node::{Components, Condition, Watched},
@@ -57,6 +57,7 @@ use crate::{
     probes,
     store::ClientStore,
     systemd::Systemd,
+    tokens::TokensServer,
 };
 
 /// Runs a node until it receives SIGTERM or SIGINT. On SIGHUP, the node reloads the transports of its services, the
@@ -162,6 +163,7 @@ impl Node {
         let members = members.map(|it| (it.id, it.info().to_string())).collect();
         let replica = Replica::open(&transport, &data.join("raft"), members).await?;
         let replica = Arc::new(replica);
+        let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), data).await?;
         let directory = Directory::new(Arc::clone(&replica), config.members.clone(), dialler);
         let mut cluster = replica.cluster();
         if let Some(me) = config.members.iter().find(|it| it.id == config.node.id) {
@@ -227,7 +229,6 @@ impl Node {
         if let Some(images) = &images {
             router = router.add(images.server());
         }
-        let admissions = AdmissionStore::new(Arc::clone(&replica), gate.clone());
         let host = ClusterHost::new(Parts {
             replica: Arc::clone(&replica),
             status: cluster.clone(),
@@ -254,7 +255,8 @@ impl Node {
             images: images.clone(),
         };
         let router = router
-            .add(ClusterAdminServer::new(host))
+            .add(TokensServer::new(host.clone()))
+            .add_dispatch(ClusterAdminService::descriptor(), host)
             .add(KvServer::new(KvHost {
                 replica: Arc::clone(&replica),
                 directory: directory.clone(),
@@ -592,6 +594,7 @@ fn policy() -> Policy {
         .needs(kv("Forward"), Role::Node)
         .needs(cluster("List"), Role::Operator)
         .needs(cluster("Forward"), Role::Node)
+        .needs("/blixard.token.v1.TokenService/Forward", Role::Node)
         .needs(store("Put"), Role::Operator)
         .needs(store("Get"), Role::Viewer)
         .needs(store("Local"), Role::Viewer)

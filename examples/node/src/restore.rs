@@ -81,7 +81,7 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
         );
     } else {
         println!(
-            "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  node run {file}\nThen start the other nodes with empty data folders, and add each of them:\n  node member add FOLDER ID\nPeers that were removed after the backup have their roles again: see `node member ls FOLDER`."
+            "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  node run {file}\nThen start the other nodes with empty data folders, and add each of them:\n  node member add FOLDER ID\nPeers that were removed after the backup have their roles again: see `node member ls FOLDER`. Tokens that were used or revoked since then work again: see `node token FOLDER --list`."
         );
     }
     println!(

@@ -2,6 +2,8 @@
 
 use std::{
     fmt,
+    fs::File,
+    io::{self, Read},
     net::{IpAddr, SocketAddr},
     str::FromStr,
 };
@@ -37,6 +39,23 @@ impl Token {
             secret: SecretKey::generate(),
             members: members.into_iter().take(MAX_MEMBERS).collect(),
         }
+    }
+
+    /// Reads a token from an argument: the token itself, `@FILE`, or `-` for standard input.
+    pub(crate) fn from_argument(argument: &str) -> Result<Self, String> {
+        let (source, text) = match argument.strip_prefix('@') {
+            _ if matches!(argument, "-" | "@-") => ("standard input", read(io::stdin())),
+            Some(file) => (file, File::open(file).and_then(read)),
+            None => {
+                return argument
+                    .parse()
+                    .map_err(|error: String| error + "; for a file, write @FILE");
+            }
+        };
+        let token = text
+            .map_err(|error| error.to_string())
+            .and_then(|it| it.parse());
+        token.map_err(|error| format!("{source}: {error}"))
     }
 
     /// Returns the members in the form that a connector needs.
@@ -129,6 +148,15 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Reads a saved token. A token is ASCII and has a checksum, so byte order marks, the zeros of
+/// UTF-16, quotes and line breaks can be dropped.
+fn read(source: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    source.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    bytes.retain(|it| it.is_ascii_alphanumeric() || *it == b'-');
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
 /// Parses hexadecimal digits.
 fn bytes(text: &str) -> Option<Vec<u8>> {
     let digit = |it: &u8| char::from(*it).to_digit(16);
@@ -140,6 +168,8 @@ fn bytes(text: &str) -> Option<Vec<u8>> {
 }
 
 const PREFIX: &str = "blixard-";
+/// Maximum number of bytes that are read from a file with a token.
+const MAX_FILE_BYTES: u64 = 16 << 10;
 const FORMAT: u8 = 1;
 const CHECK_BYTES: usize = 4;
 /// Maximum number of members in a token. One of them must run when the token is used.

@@ -103,7 +103,13 @@ impl Peers {
     /// Returns the name and roles of the peer with this Ed25519 key.
     #[must_use]
     pub fn of(&self, key: &[u8; 32]) -> Option<&Roles> {
-        self.0.get(&KeyId::Ed25519(*key)).map(|roles| &**roles)
+        self.of_id(&KeyId::Ed25519(*key))
+    }
+
+    /// Returns the name and roles of the peer with this key, which can be of any kind.
+    #[must_use]
+    pub fn of_id(&self, key: &KeyId) -> Option<&Roles> {
+        self.0.get(key).map(|roles| &**roles)
     }
 
     /// Returns the name and roles of a peer, according to the keys that it has proved.

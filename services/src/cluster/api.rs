@@ -49,6 +49,7 @@ pub trait ClusterAdmin {
     async fn revoke(&self, #[tag(1)] client: String) -> Result<RevokeResponse>;
 
     /// Creates a token with which one node or client can join the cluster.
+    /// The token ends early if the caller loses the role admin.
     ///
     /// Fails with `ALREADY_EXISTS` if the token is for a node whose id is in use, unless `replace` is set.
     #[rpc(max_message = "64 KiB")]
@@ -56,8 +57,10 @@ pub trait ClusterAdmin {
 
     /// Admits the holder of a token. The caller connects over iroh with the secret key in the token, and needs no role.
     ///
-    /// A token works once. Repeating the call with the same key returns the same admission with a new certificate. Fails with
-    /// `FAILED_PRECONDITION` if the token has expired, and with `ALREADY_EXISTS` if another peer has used it.
+    /// A token works once. Fails with `FAILED_PRECONDITION` if the token has expired, and with
+    /// `ALREADY_EXISTS` if it was used. A peer that has lost the response repeats the call on a
+    /// connection with its own key, `peer.key`. Until the token expires, this returns the same
+    /// admission with a new certificate.
     #[rpc(idempotent, max_message = "64 KiB", deadline = "30s")]
     async fn join(&self, cx: &Context, #[tag(1)] peer: NewPeer) -> Result<JoinResponse>;
 

@@ -335,6 +335,7 @@ pub struct TokenRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenUse {
     /// Public key that belongs to the secret of the token, as 64 hexadecimal digits. The holder has proved to have the secret.
+    /// If the holder repeats its call, this is the key with which it has joined.
     pub key: String,
     /// The holder.
     pub peer: NewPeer,
