@@ -9,6 +9,8 @@ use blixard_raft_cluster::{
 };
 use blixard_rpc::Status;
 
+use crate::admission_store::check_configured;
+
 /// The key-value store for clients. It refuses reserved keys, which contain the roles of the peers.
 #[derive(Clone, Debug)]
 pub struct ClientStore(pub Arc<Replica>);
@@ -46,10 +48,15 @@ impl Node for ClientStore {
     }
 
     async fn voters(&self, members: Vec<u64>) -> Result<(), KvError> {
+        let known = self.0.membership().members();
+        for id in members.iter().filter(|id| !known.contains_key(id)) {
+            check_configured(&self.0, *id).await?;
+        }
         self.0.voters(members).await
     }
 
     async fn replace(&self, id: u64) -> Result<(), KvError> {
+        check_configured(&self.0, id).await?;
         self.0.replace(id).await
     }
 
