@@ -3,6 +3,7 @@
 mod cancellations;
 mod floods;
 mod health_watchers;
+mod late_frames;
 mod malformed;
 mod reserves;
 mod slow_peers;

@@ -1,5 +1,7 @@
 //! [`FrameScanner`]: finds the frames in the bytes that a peer sends on an HTTP/2 connection.
 
+use std::mem;
+
 use bytes::Buf;
 
 /// Length of a frame's header (RFC 9113, section 4.1).
@@ -7,7 +9,7 @@ use bytes::Buf;
 /// ```text
 /// length (3) | type (1) | flags (1) | stream (4) | payload (length)
 /// ```
-const HEADER_BYTES: usize = 9;
+pub(super) const HEADER_BYTES: usize = 9;
 
 /// Length of the connection preface, which a client sends before its first frame: `PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n`.
 const PREFACE_BYTES: usize = 24;
@@ -31,8 +33,14 @@ pub(crate) struct FrameScanner {
 /// An event that the scanner reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// The header of a DATA or HEADERS frame on this stream.
-    Message(u32),
+    /// The header of a HEADERS frame on this stream.
+    Headers(u32),
+    /// The header of a DATA frame.
+    Data {
+        stream: u32,
+        flags: u8,
+        payload_bytes: usize,
+    },
     /// The header of a RST_STREAM frame on this stream.
     Reset(u32),
     /// A complete GOAWAY frame.
@@ -60,9 +68,13 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const GO_AWAY: u8 = 7;
 
+/// An unassigned type. Receivers ignore such frames (RFC 9113, section 4.1).
+const IGNORED: u8 = 0xff;
+
 impl FrameScanner {
-    /// Scans the next bytes of the connection and reports the frames in them.
-    pub(crate) fn scan(&mut self, mut bytes: &[u8], mut report: impl FnMut(Seen)) {
+    /// Scans the next bytes of the connection and reports the frames in them. If `report` returns
+    /// `false` for a header that lies within `bytes`, the frame gets a type that `h2` ignores.
+    pub(crate) fn scan(&mut self, mut bytes: &mut [u8], mut report: impl FnMut(Seen) -> bool) {
         loop {
             if self.payload_bytes > 0 {
                 let here = self.payload_bytes.min(bytes.len());
@@ -70,52 +82,67 @@ impl FrameScanner {
                     self.scan_go_away(&bytes[..here], &mut report);
                 }
                 self.payload_bytes -= here;
-                bytes = &bytes[here..];
+                bytes = &mut bytes[here..];
             }
             if bytes.is_empty() {
                 return;
             }
-            let header = match bytes.first_chunk() {
-                Some(header) if self.header_bytes == 0 => {
-                    bytes = &bytes[HEADER_BYTES..];
-                    *header
-                }
+            let here = (HEADER_BYTES - self.header_bytes).min(bytes.len());
+            match bytes.first_chunk_mut() {
+                Some(header) if self.header_bytes == 0 => self.begin(header, &mut report),
                 _ => {
-                    let here = (HEADER_BYTES - self.header_bytes).min(bytes.len());
                     self.header[self.header_bytes..][..here].copy_from_slice(&bytes[..here]);
                     self.header_bytes += here;
-                    bytes = &bytes[here..];
-                    if self.header_bytes < HEADER_BYTES {
-                        return;
+                    if self.header_bytes == HEADER_BYTES {
+                        self.header_bytes = 0;
+                        self.begin(&mut { self.header }, &mut report);
                     }
-                    self.header_bytes = 0;
-                    self.header
                 }
-            };
-            self.begin(header, &mut report);
+            }
+            bytes = &mut bytes[here..];
         }
     }
 
-    fn begin(&mut self, header: [u8; HEADER_BYTES], report: &mut impl FnMut(Seen)) {
+    /// Forgets an incomplete header at the end of the last chunk if its frame may be empty. Returns
+    /// the number of its bytes, which the caller must scan again together with the rest.
+    pub(crate) fn take_back(&mut self) -> usize {
+        match self.header[0] {
+            0 => mem::take(&mut self.header_bytes),
+            _ => 0,
+        }
+    }
+
+    fn begin(&mut self, header: &mut [u8; HEADER_BYTES], report: &mut impl FnMut(Seen) -> bool) {
         // The connection preface. As a frame header, these letters would mean a length above `MAX_FRAME_BYTES`.
         if header.starts_with(b"PRI") {
             self.payload_bytes = PREFACE_BYTES - HEADER_BYTES;
             return;
         }
-        let [a, b, c, kind, _flags, stream @ ..] = header;
+        let [a, b, c, kind, flags, stream @ ..] = *header;
         self.payload_bytes = u32::from_be_bytes([0, a, b, c]) as usize;
         // The first bit is reserved.
         let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
-        match kind {
-            DATA | HEADERS => report(Seen::Message(stream)),
-            RST_STREAM => report(Seen::Reset(stream)),
-            GO_AWAY if self.payload_bytes > 0 => self.go_away = Some(Vec::new()),
-            _ => {}
+        let seen = match kind {
+            DATA => Seen::Data {
+                stream,
+                flags,
+                payload_bytes: self.payload_bytes,
+            },
+            HEADERS => Seen::Headers(stream),
+            RST_STREAM => Seen::Reset(stream),
+            GO_AWAY if self.payload_bytes > 0 => {
+                self.go_away = Some(Vec::new());
+                return;
+            }
+            _ => return,
+        };
+        if !report(seen) {
+            header[3] = IGNORED;
         }
     }
 
     /// Reads a part of a GOAWAY's payload, which consists of the last stream, the reason, and the debug data.
-    fn scan_go_away(&mut self, bytes: &[u8], report: &mut impl FnMut(Seen)) {
+    fn scan_go_away(&mut self, bytes: &[u8], report: &mut impl FnMut(Seen) -> bool) {
         let Some(payload) = &mut self.go_away else {
             return;
         };
@@ -149,6 +176,14 @@ mod tests {
         out
     }
 
+    fn data(stream: u32, payload_bytes: usize) -> Seen {
+        Seen::Data {
+            stream,
+            flags: 0,
+            payload_bytes,
+        }
+    }
+
     #[test]
     fn frames_are_found_in_chunks_of_every_size() {
         let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
@@ -162,24 +197,27 @@ mod tests {
         bytes.extend(frame(GO_AWAY, 0, &long));
         bytes.extend(frame(HEADERS, 5, b"end"));
         let expected = [
-            Seen::Message(1),
-            Seen::Message(1),
+            Seen::Headers(1),
+            data(1, 0),
             Seen::GoAway(GoAway {
                 reason: 11,
                 debug_data: Vec::new(),
             }),
-            Seen::Message(3),
+            data(3, 15),
             Seen::GoAway(GoAway {
                 reason: 2,
                 debug_data: vec![b'x'; MAX_DEBUG_DATA_BYTES],
             }),
-            Seen::Message(5),
+            Seen::Headers(5),
         ];
         for size in 1..bytes.len() {
             let mut scanner = FrameScanner::default();
             let mut seen = Vec::new();
-            for chunk in bytes.chunks(size) {
-                scanner.scan(chunk, |what| seen.push(what));
+            for chunk in bytes.chunks_mut(size) {
+                scanner.scan(chunk, |what| {
+                    seen.push(what);
+                    true
+                });
             }
             assert_eq!(seen, expected, "in chunks of {size}");
         }
@@ -194,7 +232,10 @@ mod tests {
             frame(DATA, 7, b"x"),
         ];
         let mut seen = Vec::new();
-        scanner.scan(&bytes.concat(), |what| seen.push(what));
-        assert_eq!(seen, [Seen::Message(7)]);
+        scanner.scan(&mut bytes.concat(), |what| {
+            seen.push(what);
+            true
+        });
+        assert_eq!(seen, [data(7, 1)]);
     }
 }

@@ -222,7 +222,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
-    use crate::transport::grpc::http2::receive_buffer::Metered;
+    use crate::transport::grpc::http2::Metered;
 
     const PING: u8 = 6;
 

@@ -1,8 +1,10 @@
 //! HTTP/2 connections of clients and servers: settings, flow control, buffering of unread streams, and keep-alive.
 
+mod flood;
 mod frame_scanner;
 mod gather;
 mod keep_alive;
+mod metered;
 mod pace;
 mod receive_buffer;
 mod settings;
@@ -15,8 +17,9 @@ mod windows;
 pub(super) use self::{
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
+    metered::Metered,
     pace::{CALLS_PER_WRITE, Pace, Periods},
-    receive_buffer::{Metered, ReceiveBuffer},
+    receive_buffer::{Head, Incoming, ReceiveBuffer},
     settings::{client_builder, server_builder},
     stream::{Pump, ReceivedBody, RecvBody},
     traffic::{ClientSocket, lock},

@@ -1,14 +1,13 @@
 //! [`ReceiveBuffer`]: stores the received data of unread streams compactly.
 //!
-//! The flow-control windows of HTTP/2 count only the bytes of messages, but each buffered frame also needs memory for itself. Therefore
-//! `h2` closes a connection on which too many small frames are buffered, about 500,000. Some streams of small messages with paused readers
-//! are enough to reach this limit. Neither side has done anything wrong, but all other calls on the connection would be lost. To prevent
-//! this, the buffer takes the frames out of `h2` early and joins small chunks. The peer's flow-control window stays closed until the data
-//! is read.
+//! The flow-control windows of HTTP/2 count only the bytes of messages, but `h2` needs about 256
+//! bytes for each buffered frame. To keep the memory proportional to the windows, the buffer takes
+//! the frames out of `h2` early and joins small chunks. The peer's flow-control window stays closed
+//! until the data is read. Every stream must be added before its owner waits for anything.
 
 use std::{
     collections::VecDeque,
-    io,
+    future::poll_fn,
     pin::Pin,
     sync::{
         Arc, Mutex, Weak,
@@ -19,13 +18,12 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
-use h2::RecvStream;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use h2::{RecvStream, client::ResponseFuture};
 
-use super::traffic::{ClientSocket, Meter, Traffic, lock};
+use super::traffic::{ClientSocket, Traffic, add, lock};
 
-/// Number of received bytes after which the streams of the connection are buffered. A frame has at least ten bytes, so fewer than half of
-/// the frames that `h2` allows can accumulate in between.
+/// Number of received bytes after which the streams of the connection are buffered. A frame has at
+/// least ten bytes, so about 26,000 frames can accumulate in between.
 const BUFFER_AFTER_BYTES: usize = 256 * 1024;
 
 /// Size from which on chunks are stored separately. Smaller chunks are joined into chunks of less than twice this size.
@@ -44,6 +42,8 @@ pub(crate) struct ReceiveBuffer {
     /// Task of the connection, while frames wait for a flush that was skipped.
     pub(super) unflushed: AtomicWaker,
     streams: Mutex<Vec<Weak<Mutex<BufferedStream>>>>,
+    /// Locked before the responses in it, which are locked before `streams`.
+    responses: Mutex<Vec<Weak<Mutex<Awaited>>>>,
 }
 
 impl ReceiveBuffer {
@@ -63,6 +63,10 @@ impl ReceiveBuffer {
             return;
         }
         self.arrived_bytes.store(0, Ordering::Relaxed);
+        lock(&self.responses).retain(|it| {
+            it.upgrade()
+                .is_some_and(|it| lock(&it).buffer(self).is_pending())
+        });
         let mut held_bytes = 0;
         lock(&self.streams).retain(|stream| match stream.upgrade() {
             Some(stream) => {
@@ -87,18 +91,35 @@ impl ReceiveBuffer {
             small: BytesMut::new(),
             reader,
         }));
-        let mut streams = lock(&self.streams);
-        if streams.len() == streams.capacity() {
-            streams.retain(|stream| stream.strong_count() > 0);
-        }
-        streams.push(Arc::downgrade(&buffered));
-        drop(streams);
+        register(&self.streams, &buffered);
         // Must follow the push. `set_lowered` sets the flag before `reopen` locks the list of streams. So if `reopen` has missed this
         // stream, its lock of the list came first, and the flag is visible here.
         if self.were_lowered.load(Ordering::Relaxed) {
             lock(&buffered).reopen();
         }
         buffered
+    }
+
+    /// Waits for the head of a response. If the caller pauses meanwhile, the body is buffered.
+    pub(crate) fn response(
+        &self,
+        response: ResponseFuture,
+    ) -> impl Future<Output = Head> + Unpin + use<> {
+        let awaited = Arc::new(Mutex::new(Awaited {
+            response,
+            caller: Waker::noop().clone(),
+            head: None,
+            has_arrived: false,
+        }));
+        register(&self.responses, &awaited);
+        poll_fn(move |cx| {
+            let mut awaited = lock(&awaited);
+            if let Some(head) = awaited.head.take() {
+                return Poll::Ready(head);
+            }
+            awaited.caller.clone_from(cx.waker());
+            awaited.poll(Incoming::Direct)
+        })
     }
 
     /// Records that the windows of the streams are being reduced.
@@ -124,8 +145,63 @@ impl ReceiveBuffer {
         &self.traffic
     }
 
-    fn is_due(&self) -> bool {
+    pub(super) fn arrived(&self, bytes: usize) {
+        add(&self.arrived_bytes, bytes);
+    }
+
+    pub(super) fn is_due(&self) -> bool {
         self.arrived_bytes.load(Ordering::Relaxed) >= BUFFER_AFTER_BYTES
+    }
+}
+
+/// Adds an item to a list, and removes dropped items before the list grows.
+fn register<T>(list: &Mutex<Vec<Weak<T>>>, item: &Arc<T>) {
+    let mut list = lock(list);
+    if list.len() == list.capacity() {
+        list.retain(|item| item.strong_count() > 0);
+    }
+    list.push(Arc::downgrade(item));
+}
+
+/// The receiving half of a stream.
+#[derive(Debug)]
+pub(crate) enum Incoming {
+    /// Read directly from `h2`.
+    Direct(RecvStream),
+    /// Registered with the [`ReceiveBuffer`], because the reader waits for data or may pause.
+    Buffered(Arc<Mutex<BufferedStream>>),
+    /// Temporary value while the stream is moved into the buffer.
+    Moving,
+}
+
+/// The head of a response with its unread body.
+pub(crate) type Head = Result<http::Response<Incoming>, h2::Error>;
+
+/// A response whose caller waits for the head.
+#[derive(Debug)]
+struct Awaited {
+    response: ResponseFuture,
+    caller: Waker,
+    /// `h2` panics if `response` is polled after it has returned the head.
+    has_arrived: bool,
+    /// The head, if the buffer has taken it before the caller. `h2` has woken the caller then.
+    head: Option<Head>,
+}
+
+impl Awaited {
+    fn poll(&mut self, body: impl FnOnce(RecvStream) -> Incoming) -> Poll<Head> {
+        let head =
+            ready!(Pin::new(&mut self.response).poll(&mut Context::from_waker(&self.caller)));
+        self.has_arrived = true;
+        Poll::Ready(head.map(|head| head.map(body)))
+    }
+
+    fn buffer(&mut self, buffer: &ReceiveBuffer) -> Poll<()> {
+        if !self.has_arrived {
+            let body = |stream| Incoming::Buffered(buffer.add(stream, VecDeque::new(), None));
+            self.head = Some(ready!(self.poll(body)));
+        }
+        Poll::Ready(())
     }
 }
 
@@ -195,124 +271,34 @@ impl BufferedStream {
     }
 }
 
-/// A socket that measures its traffic. It stops reading while the streams must be buffered, or while `h2` might queue too much.
-#[derive(Debug)]
-pub(crate) struct Metered<I> {
-    io: I,
-    receive_buffer: Arc<ReceiveBuffer>,
-    meter: Meter,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl<I> Metered<I> {
-    pub(crate) fn new(io: I, receive_buffer: &Arc<ReceiveBuffer>) -> Self {
-        Self {
-            io,
-            receive_buffer: Arc::clone(receive_buffer),
-            meter: Meter::default(),
+    #[tokio::test(start_paused = true)]
+    async fn a_response_is_buffered_before_its_caller_takes_the_head() {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (mut send, connection) = h2::client::handshake(near).await.unwrap();
+        tokio::spawn(connection);
+        let request = http::Request::post("http://localhost/").body(()).unwrap();
+        let buffer = ReceiveBuffer::default();
+        let response = buffer.response(send.send_request(request, true).unwrap().0);
+
+        let mut server = h2::server::handshake(far).await.unwrap();
+        let (_, mut respond) = server.accept().await.unwrap().unwrap();
+        let mut body = respond
+            .send_response(http::Response::new(()), false)
+            .unwrap();
+        for chunk in ["a", "b", "c"] {
+            body.send_data(chunk.into(), false).unwrap();
         }
-    }
-
-    fn wrote(
-        &mut self,
-        cx: &Context<'_>,
-        written: Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<usize>> {
-        self.meter.wrote(&self.receive_buffer.traffic, cx, &written);
-        written
-    }
-}
-
-impl<I: AsyncWrite + Unpin> Metered<I> {
-    /// Writes the frame that must precede those of `h2`, if there is one.
-    fn poll_send_next(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self {
-            io,
-            receive_buffer,
-            meter,
-        } = self;
-        let traffic = &receive_buffer.traffic;
-        traffic.poll_send_next(|bytes| {
-            let written = Pin::new(&mut *io).poll_write(cx, bytes);
-            meter.wrote(traffic, cx, &written);
-            written
-        })
-    }
-}
-
-impl<I: AsyncRead + Unpin> AsyncRead for Metered<I> {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        out: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let Self {
-            io,
-            receive_buffer,
-            meter,
-        } = self.get_mut();
-        if receive_buffer.is_due() {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        if !meter.may_read(&receive_buffer.traffic, cx) {
-            return Poll::Pending;
-        }
-        let before = out.filled().len();
-        let polled = Pin::new(io).poll_read(cx, out);
-        let received = &out.filled()[before..];
-        if !received.is_empty() {
-            // Only this task writes the counter, and a separate load and store is cheaper than an atomic addition.
-            let arrived_bytes =
-                receive_buffer.arrived_bytes.load(Ordering::Relaxed) + received.len();
-            receive_buffer
-                .arrived_bytes
-                .store(arrived_bytes, Ordering::Relaxed);
-            meter.read(&receive_buffer.traffic, received);
-        } else if polled.is_ready() && out.remaining() > 0 {
-            meter.end();
-        }
-        polled
-    }
-}
-
-impl<I: AsyncWrite + Unpin> AsyncWrite for Metered<I> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        if self.meter.discards(&self.receive_buffer.traffic) {
-            return Poll::Ready(Ok(bytes.len()));
-        }
-        ready!(self.poll_send_next(cx))?;
-        let written = Pin::new(&mut self.io).poll_write(cx, bytes);
-        self.wrote(cx, written)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        if self.meter.discards(&self.receive_buffer.traffic) {
-            return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
-        }
-        ready!(self.poll_send_next(cx))?;
-        let written = Pin::new(&mut self.io).poll_write_vectored(cx, slices);
-        self.wrote(cx, written)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.io).poll_flush(cx);
-        // Flushing can write data, since TLS encrypts data first and writes it later.
-        self.wrote(cx, flushed.map_ok(|()| 0)).map_ok(drop)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        // Paused time advances when both sides are idle.
+        let _ = tokio::time::timeout(std::time::Duration::from_secs(1), server.accept()).await;
+        buffer.arrived(BUFFER_AFTER_BYTES);
+        buffer.buffer_pending();
+        let Incoming::Buffered(stream) = response.await.unwrap().into_body() else {
+            panic!("the frames have stayed in h2");
+        };
+        assert_eq!(lock(&stream).take().unwrap(), "abc");
     }
 }

@@ -21,13 +21,14 @@ use crate::transport::grpc::config::{
     STREAM_WINDOW_BYTES,
 };
 
-/// Maximum number of reset streams that a connection remembers. This is sufficient for 1000 resets per second during four seconds. `h2`
-/// needs about 700 bytes per stream.
+/// Number of reset streams that a connection remembers, unless `max_calls_per_connection` is
+/// higher. A client sends only on streams that it considers open, so its late frames never belong
+/// to more streams than that. `h2` needs about 700 bytes per stream.
 const MAX_REMEMBERED_RESETS: usize = 4096;
 
-/// Time for which a connection remembers a reset stream. Frames in transit normally arrive within one round trip, but later over a slow
-/// link with large buffers.
-const REMEMBERED_FOR: Duration = Duration::from_secs(4);
+/// Time for which a connection remembers a reset stream. Later frames count towards
+/// [`MAX_ERROR_RESETS`], so the time exceeds the round trip of any usable link.
+const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 /// Maximum number of RST_STREAM frames that a server sends in response to invalid frames, over the lifetime of a connection. Such frames
 /// belong to forgotten streams, to calls above `max_calls_per_connection`, or to streams that violate the protocol. Above this number, the
@@ -38,12 +39,11 @@ const MAX_ERROR_RESETS: usize = 1 << 20;
 /// sufficient for 1000 calls per second during four seconds. The server disconnects clients that cancel more calls with `ENHANCE_YOUR_CALM`.
 const MIN_UNSEEN_CANCELLED: usize = 4096;
 
-/// Budget for the memory of small unread frames on a connection. `h2` charges 256 bytes for a frame, less the data in the frame.
-///
-/// `h2` 0.4.20 does not return the charge of frames that arrive after their stream was reset or its body was dropped. The budget is therefore also
-/// the limit of such late frames during the life of a connection: about 500,000, as a peer sends in two minutes if 1,000 of its uploads are refused
-/// every second.
-const SMALL_FRAMES_BYTES: usize = 128 * 1024 * 1024;
+/// Disables the budget of `h2` for small frames. `h2` never returns the charge of a frame that
+/// arrives after its stream was reset or dropped, so cancelled calls would use up any budget.
+/// [`receive_buffer`](super::receive_buffer) bounds the memory instead, and
+/// [`flood`](super::flood) detects floods.
+const SMALL_FRAMES_BYTES: usize = usize::MAX;
 
 /// Returns the HTTP/2 settings of a server's connection.
 pub(crate) fn server_builder(config: &GrpcConfig) -> h2::server::Builder {
@@ -56,7 +56,7 @@ pub(crate) fn server_builder(config: &GrpcConfig) -> h2::server::Builder {
         .max_frame_size(MAX_FRAME_BYTES)
         .max_header_list_size(MAX_HEADER_BYTES)
         .max_concurrent_streams(max_calls)
-        .max_concurrent_reset_streams(MAX_REMEMBERED_RESETS)
+        .max_concurrent_reset_streams(MAX_REMEMBERED_RESETS.max(max_calls as usize))
         .reset_stream_duration(REMEMBERED_FOR)
         .max_local_error_reset_streams(Some(MAX_ERROR_RESETS))
         // At least the number of calls in flight, since a well-behaved client may cancel all its calls at once.

@@ -5,7 +5,7 @@ use std::{
     error::Error as StdError,
     mem,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll, Waker, ready},
 };
 
@@ -15,23 +15,14 @@ use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame};
 
 use super::{
-    receive_buffer::{BufferedStream, ReceiveBuffer},
-    traffic::lock,
+    receive_buffer::{Incoming, ReceiveBuffer},
+    traffic::{Traffic, lock},
 };
 
 /// The incoming body of an HTTP/2 stream. Reading the body opens the peer's flow-control window.
 pub(crate) struct RecvBody {
     stream: Incoming,
     receive_buffer: Arc<ReceiveBuffer>,
-}
-
-enum Incoming {
-    /// Read directly from `h2`.
-    Direct(RecvStream),
-    /// Registered with the [`ReceiveBuffer`], because the reader waits for data or may pause.
-    Buffered(Arc<Mutex<BufferedStream>>),
-    /// Temporary value while the stream is moved into the buffer.
-    Moving,
 }
 
 /// Optional operations of a received body.
@@ -85,13 +76,13 @@ impl RecvBody {
     /// Creates the body of a request that a server has accepted.
     pub(crate) fn new(stream: RecvStream, receive_buffer: &Arc<ReceiveBuffer>) -> Self {
         receive_buffer.traffic().accepted();
-        Self::response(stream, receive_buffer)
+        Self::response(Incoming::Direct(stream), receive_buffer)
     }
 
     /// Creates the body of a response.
-    pub(crate) fn response(stream: RecvStream, receive_buffer: &Arc<ReceiveBuffer>) -> Self {
+    pub(crate) fn response(stream: Incoming, receive_buffer: &Arc<ReceiveBuffer>) -> Self {
         Self {
-            stream: Incoming::Direct(stream),
+            stream,
             receive_buffer: Arc::clone(receive_buffer),
         }
     }
@@ -140,9 +131,10 @@ impl RecvBody {
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let traffic = self.receive_buffer.traffic();
         match &mut self.stream {
             Incoming::Direct(stream) => {
-                let polled = poll_stream(stream, cx);
+                let polled = poll_stream(stream, traffic, cx);
                 if polled.is_pending() {
                     self.buffer(Some(cx.waker()));
                 }
@@ -151,9 +143,9 @@ impl RecvBody {
             Incoming::Buffered(buffered) => {
                 let mut buffered = lock(buffered);
                 if let Some(chunk) = buffered.take() {
-                    return Poll::Ready(Some(Ok(read(&mut buffered.stream, chunk))));
+                    return Poll::Ready(Some(Ok(read(&mut buffered.stream, traffic, chunk))));
                 }
-                let polled = poll_stream(&mut buffered.stream, cx);
+                let polled = poll_stream(&mut buffered.stream, traffic, cx);
                 if polled.is_pending() {
                     buffered.set_reader(cx.waker());
                 }
@@ -193,10 +185,11 @@ impl HttpBody for RecvBody {
 
 fn poll_stream(
     stream: &mut RecvStream,
+    traffic: &Traffic,
     cx: &mut Context<'_>,
 ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
     Poll::Ready(match ready!(stream.poll_data(cx)) {
-        Some(Ok(chunk)) => Some(Ok(read(stream, chunk))),
+        Some(Ok(chunk)) => Some(Ok(read(stream, traffic, chunk))),
         // A server that does not need the rest of a request resets the stream with `NO_ERROR` after its complete response.
         Some(Err(error)) if error.reason() == Some(Reason::NO_ERROR) => None,
         Some(Err(error)) => Some(Err(error)),
@@ -217,7 +210,8 @@ fn arrived_chunk(stream: &mut RecvStream) -> Option<Bytes> {
 }
 
 /// Returns a chunk as a frame, and allows the peer to send the same number of bytes again.
-fn read(stream: &mut RecvStream, chunk: Bytes) -> Frame<Bytes> {
+fn read(stream: &mut RecvStream, traffic: &Traffic, chunk: Bytes) -> Frame<Bytes> {
+    traffic.read(chunk.len());
     release(stream, &chunk);
     Frame::data(chunk)
 }

@@ -6,7 +6,7 @@ use std::{
     fmt, io,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
 };
@@ -14,7 +14,10 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use h2::Reason;
 
-use super::frame_scanner::{FrameScanner, GoAway, Seen};
+use super::{
+    flood::FloodGuard,
+    frame_scanner::{FrameScanner, GoAway, Seen},
+};
 
 /// Maximum number of streams whose frames are read while the peer does not read. For each of these streams, `h2` may have queued a
 /// RST_STREAM, without a limit of its own (RUSTSEC-2024-0003). Above this number, reading pauses until the peer reads.
@@ -25,10 +28,6 @@ pub(crate) const MAX_UNSENT_RESETS: usize = 16 * 1024;
 /// Maximum number of bytes that are read while the server has requests to accept. `h2` stores all these requests. Without the limit, a peer
 /// could send any number of requests that are reset immediately.
 pub(crate) const MAX_UNACCEPTED_BYTES: usize = 512 * 1024;
-
-/// Maximum number of consecutive calls that a client may reset in the frame directly after their headers, before it sends a request. Normal
-/// clients do not reach the limit, but a flood of resets does.
-pub(crate) const MAX_EMPTY_CALLS: usize = 4096;
 
 /// Counters of a connection's socket. The connection's task writes them. The calls and the keep-alive monitor of the connection read them.
 #[derive(Debug, Default)]
@@ -53,8 +52,9 @@ pub(crate) struct Traffic {
     unaccepted_bytes: AtomicUsize,
     /// Whether a request was accepted since the last poll of `h2`.
     has_accepted: AtomicBool,
-    /// Consecutive calls that were reset in the frame directly after their headers.
-    empty_calls: AtomicUsize,
+    /// Bytes by which readers have extended the windows of their streams.
+    read_bytes: AtomicU64,
+    is_flood: AtomicBool,
     go_away: Mutex<Option<GoAway>>,
     /// Data that must be sent before the next frame of `h2`.
     next: Mutex<Bytes>,
@@ -75,7 +75,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Adds to a counter that only one task writes. A separate load and store is cheaper than an atomic addition.
-fn add(counter: &AtomicUsize, count: usize) {
+pub(super) fn add(counter: &AtomicUsize, count: usize) {
     counter.store(counter.load(Relaxed).wrapping_add(count), Relaxed);
 }
 
@@ -144,9 +144,25 @@ impl Traffic {
         }
     }
 
-    /// Returns whether the client resets so many calls that it must be attacking the server.
+    /// Records that a reader takes data. The reader calls this method before it opens the window.
+    /// The mutex of `h2` then orders the addition before all frames that the new window permits.
+    pub(crate) fn read(&self, bytes: usize) {
+        self.read_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// Returns whether the peer has exceeded a limit of the [`FloodGuard`].
     pub(crate) fn is_flood(&self) -> bool {
-        self.empty_calls.load(Relaxed) > MAX_EMPTY_CALLS
+        self.is_flood.load(Relaxed)
+    }
+
+    /// Fails on a client after a flood. Only servers can make `h2` send a GOAWAY.
+    pub(crate) fn check_server(&self) -> io::Result<()> {
+        if self.client.is_some() && self.is_flood() {
+            return Err(io::Error::other(
+                "the server has sent a flood of frames beyond its flow-control windows",
+            ));
+        }
+        Ok(())
     }
 
     /// Sends a frame before the next frame of `h2`. The connection's task calls this method between two polls of `h2`, when `h2` has
@@ -223,8 +239,7 @@ pub(crate) struct Meter {
     scanner: FrameScanner,
     /// Streams on which the peer has sent frames while it did not read.
     streams: HashSet<u32>,
-    /// Stream of the last DATA or HEADERS frame, and the number of consecutive frames on that stream.
-    last: (u32, usize),
+    guard: FloodGuard,
     /// Whether reading is paused until the peer reads.
     waits: bool,
     /// Whether the peer has closed the connection.
@@ -257,8 +272,9 @@ impl Meter {
         self.has_ended && traffic.client.is_some()
     }
 
-    /// Measures received bytes.
-    pub(crate) fn read(&mut self, traffic: &Traffic, bytes: &[u8]) {
+    /// Measures received bytes. Returns the number of bytes at the end that `h2` must not see yet.
+    /// They begin a frame header, which the caller passes again when it is complete.
+    pub(crate) fn read(&mut self, traffic: &Traffic, bytes: &mut [u8]) -> usize {
         add(&traffic.received_bytes, bytes.len());
         add(&traffic.unaccepted_bytes, bytes.len());
         let is_behind = traffic.is_behind.load(Relaxed);
@@ -266,33 +282,32 @@ impl Meter {
             self.streams = HashSet::new();
         }
         let mut messages = 0;
-        let (last, mut empty_calls) = (&mut self.last, traffic.empty_calls.load(Relaxed));
-        self.scanner.scan(bytes, |seen| match seen {
-            Seen::Reset(stream) => {
-                empty_calls = if *last == (stream, 1) {
-                    empty_calls + 1
-                } else {
-                    0
-                };
+        self.guard.begin_read();
+        self.scanner.scan(bytes, |seen| {
+            let is_passed = self.guard.count(&seen);
+            match seen {
+                Seen::Reset(_) => {}
+                Seen::Headers(stream) | Seen::Data { stream, .. } => {
+                    messages += 1;
+                    if stream > traffic.newest_stream.load(Relaxed) {
+                        traffic.newest_stream.store(stream, Relaxed);
+                    }
+                    if is_behind {
+                        self.streams.insert(stream);
+                    }
+                }
+                Seen::GoAway(go_away) => *lock(&traffic.go_away) = Some(go_away),
             }
-            Seen::Message(stream) => {
-                messages += 1;
-                if stream > traffic.newest_stream.load(Relaxed) {
-                    traffic.newest_stream.store(stream, Relaxed);
-                }
-                last.1 = if last.0 == stream { last.1 + 1 } else { 1 };
-                last.0 = stream;
-                if last.1 > 1 {
-                    empty_calls = 0;
-                }
-                if is_behind {
-                    self.streams.insert(stream);
-                }
-            }
-            Seen::GoAway(go_away) => *lock(&traffic.go_away) = Some(go_away),
+            is_passed
         });
         add(&traffic.messages, messages);
-        traffic.empty_calls.store(empty_calls, Relaxed);
+        // A server sends headers and a reset for each upload that it refuses.
+        if (traffic.client.is_none() && self.guard.exceeds_resets())
+            || self.guard.exceeds_windows(traffic.read_bytes.load(Relaxed))
+        {
+            traffic.is_flood.store(true, Relaxed);
+        }
+        self.scanner.take_back()
     }
 
     /// Measures a write. A flush counts as a write of zero bytes.
@@ -342,10 +357,7 @@ mod tests {
 
     use super::*;
     use crate::transport::grpc::config::GrpcConfig;
-    use crate::transport::grpc::http2::{
-        receive_buffer::{Metered, ReceiveBuffer},
-        settings::server_builder,
-    };
+    use crate::transport::grpc::http2::{Metered, ReceiveBuffer, settings::server_builder};
 
     #[test]
     fn room_in_a_full_socket_is_a_sign_of_life_and_room_in_another_is_not() {

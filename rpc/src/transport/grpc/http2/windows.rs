@@ -144,7 +144,7 @@ mod tests {
     use super::*;
     use crate::transport::grpc::config::GrpcConfig;
     use crate::transport::grpc::http2::{
-        receive_buffer::Metered,
+        Metered,
         settings::{client_builder, server_builder},
         stream::{ReceivedBody, RecvBody},
     };
