@@ -5,7 +5,7 @@ use blixard_rpc::transport::grpc::GrpcHandle;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
+    net::{TcpListener, TcpStream},
 };
 
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -141,6 +141,24 @@ impl Raw {
         let stream = TcpStream::connect(server.local_addr().unwrap())
             .await
             .unwrap();
+        Self::over(stream)
+    }
+
+    /// Accepts a client, and sends the SETTINGS frame of a server.
+    pub(crate) async fn accept(listener: &TcpListener) -> Self {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+        let mut this = Self::over(stream);
+        this.send(
+            &[0, 1]
+                .map(|ack| frame(Kind::SETTINGS, ack, 0, &[]))
+                .concat(),
+        )
+        .await;
+        this
+    }
+
+    fn over(stream: TcpStream) -> Self {
         stream.set_nodelay(true).unwrap();
         Self {
             stream,

@@ -26,7 +26,7 @@ use crate::{
     method::{Priority, Shape},
     status::{Result, Status},
     transport::grpc::{
-        http2::{Pace, RecvBody, WakeFilter, lock},
+        http2::{Pace, ReceivedBody as _, RecvBody, WakeFilter, lock},
         protocol::{
             COPIED_BYTES,
             headers::{self, GRPC_ENCODING},
@@ -152,8 +152,11 @@ impl Call {
 
 /// Reads a response if it has arrived completely and needs no decompression.
 #[inline]
-fn read(started: Started, head: http::Response<RecvBody>) -> Stage {
+fn read(started: Started, mut head: http::Response<RecvBody>) -> Stage {
     let is_plain = headers::find(head.headers(), &GRPC_ENCODING).is_none();
+    if !is_plain {
+        head.body_mut().may_stall();
+    }
     let mut rest = started.pending.decode_response(head, ());
     if is_plain && let Some(result) = (&mut rest).now_or_never() {
         return Stage::Done(result);

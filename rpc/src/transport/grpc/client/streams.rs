@@ -19,7 +19,7 @@ use crate::{
     call::{Request, Response},
     status::Result,
     transport::grpc::{
-        http2::{Pump, ReceiveBuffer, RecvBody},
+        http2::{Head, Incoming, Pump, ReceiveBuffer, RecvBody},
         protocol::{
             Outbound, framed,
             status::{self, Sent},
@@ -51,15 +51,17 @@ impl Streams {
     /// Waits for the response to a started call, and runs `pump` meanwhile.
     pub(super) async fn finish(
         &self,
-        mut started: Started,
+        started: Started,
         mut pump: Option<Box<Pump<Outbound>>>,
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
-        let head = poll_fn(|cx| {
-            pump.take_if(|pump| pump.poll(cx).is_ready());
-            self.poll_head(&mut started, cx)
-        })
-        .await?;
+        let mut response = self.receive_buffer.response(started.response);
+        let pumping = &mut pump;
+        let head = poll_fn(move |cx| {
+            pumping.take_if(|pump| pump.poll(cx).is_ready());
+            Pin::new(&mut response).poll(cx)
+        });
+        let head = self.head(head.await, &started.pending, started.written_before)?;
         // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task.
         let sending = pump.map(|pump| Sending::spawn(&self.runtime, pump));
         started
@@ -122,19 +124,31 @@ impl Streams {
         started: &mut Started,
         cx: &mut Context<'_>,
     ) -> Poll<Result<http::Response<RecvBody>>> {
+        let head = ready!(Pin::new(&mut started.response).poll(cx));
+        let head = head.map(|head| head.map(Incoming::Direct));
+        Poll::Ready(self.head(head, &started.pending, started.written_before))
+    }
+
+    #[inline]
+    fn head(
+        &self,
+        head: Head,
+        pending: &PendingCall,
+        written_before: usize,
+    ) -> Result<http::Response<RecvBody>> {
         let traffic = self.receive_buffer.traffic();
-        Poll::Ready(match ready!(Pin::new(&mut started.response).poll(cx)) {
+        match head {
             Ok(head) => Ok(head.map(|stream| RecvBody::response(stream, &self.receive_buffer))),
             Err(error) => {
-                let sent = if traffic.is_unsent(&error, started.written_before) {
+                let sent = if traffic.is_unsent(&error, written_before) {
                     Sent::No
                 } else {
                     Sent::Maybe
                 };
-                let call = started.pending.path();
+                let call = pending.path();
                 Err(status::of_error(traffic.explained(error), call, sent))
             }
-        })
+        }
     }
 }
 

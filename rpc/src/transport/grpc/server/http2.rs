@@ -39,7 +39,7 @@ use crate::{
         config::GrpcConfig,
         http2::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, Pace, ReceiveBuffer,
-            RecvBody, WakeFilter, Windows, server_builder,
+            ReceivedBody as _, RecvBody, WakeFilter, Windows, server_builder,
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
     },
@@ -236,6 +236,7 @@ fn start_batch(
         && let Some((mut request, respond)) = batch.pop_front()
     {
         if let Some(until) = shutdown.on_call() {
+            request.body_mut().may_stall();
             let call = serve_call(Arc::clone(connection), request, respond);
             tokio::spawn(async move {
                 sleep_until(until).await;
@@ -244,6 +245,7 @@ fn start_batch(
         } else if let Some(unary) = Unary::read(connection, &mut request) {
             unary.start(connection, shortcuts, respond);
         } else {
+            request.body_mut().may_stall();
             start(serve_call(Arc::clone(connection), request, respond));
         }
         // A large response is written before the next one is created, which can then reuse its memory.
