@@ -54,7 +54,7 @@ pub(crate) struct AttributesOneTaggedRequest {
     "Server of [`Attributes`]. Add it to a router to serve an implementation of the trait."]
     #[deprecated(note = "too much")] AttributesServer, #[doc =
     "Represents the service `demo.v1.Everything`, which `Attributes` declares."]
-    __Attributes::AttributesService
+    __of_Attributes::AttributesService
 }
 use ::blixard_rpc::ConnectClient as _;
 #[allow(deprecated)]
@@ -68,7 +68,7 @@ const _: () = {
         )
         .with_deprecated();
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
-        __Attributes::AttributesService::descriptor,
+        __of_Attributes::AttributesService::descriptor,
         [
             __rpc::unary::<(), ()>("/demo.v1.Everything/Renamed")
                 .with_error(__rpc::ErrorOf::<Failure>::DETAIL)
@@ -88,15 +88,15 @@ const _: () = {
             >("/demo.v1.Everything/OneTagged"),
         ],
     );
-    impl __Attributes::AttributesService {
+    impl __of_Attributes::AttributesService {
         ///Returns the static description of the service: its names, messages and settings.
         #[must_use]
         pub(crate) fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
     }
-    impl<__T: Attributes> __rpc::Service<__T> for __Attributes::AttributesService {
-        const NAME: &'static str = "demo.v1.Everything";
+    impl<__T: Attributes> __rpc::Service<__T> for __of_Attributes::AttributesService {
+        const NAME: &'static __rpc::str = "demo.v1.Everything";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 2];
         ::blixard_rpc::__serve!(__T, __SERVICE);
         async fn answer(

@@ -30,7 +30,7 @@ struct ConditionalExtraRequest {
     "Server of [`Conditional`]. Add it to a router to serve an implementation of the trait."]
     ConditionalServer, #[doc =
     "Represents the service `Conditional`, which `Conditional` declares."]
-    __Conditional::ConditionalService
+    __of_Conditional::ConditionalService
 }
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
@@ -41,7 +41,7 @@ const _: () = {
         __METHODS,
     );
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
-        __Conditional::ConditionalService::descriptor,
+        __of_Conditional::ConditionalService::descriptor,
         [
             __rpc::unary::<(), ()>("/Conditional/First"),
             #[cfg(feature = "extra")]
@@ -50,21 +50,21 @@ const _: () = {
             __rpc::unary::<(), ()>("/Conditional/Last"),
         ],
     );
-    impl __Conditional::ConditionalService {
+    impl __of_Conditional::ConditionalService {
         ///Returns the static description of the service: its names, messages and settings.
         #[must_use]
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
     }
-    impl<__T: Conditional> __rpc::Service<__T> for __Conditional::ConditionalService {
-        const NAME: &'static str = "Conditional";
+    impl<__T: Conditional> __rpc::Service<__T> for __of_Conditional::ConditionalService {
+        const NAME: &'static __rpc::str = "Conditional";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[
             0,
             #[cfg(feature = "extra")]
             #[cfg(unix)]
             { 1 },
-            1 + ::core::cfg!(all(feature = "extra", unix)) as usize,
+            1 + ::core::cfg!(all(feature = "extra", unix)) as __rpc::usize,
         ];
         ::blixard_rpc::__serve!(__T, __SERVICE);
         async fn answer(
@@ -83,7 +83,7 @@ const _: () = {
                         .await
                 }
                 index if index
-                    == 1 + ::core::cfg!(all(feature = "extra", unix)) as usize => {
+                    == 1 + ::core::cfg!(all(feature = "extra", unix)) as __rpc::usize => {
                     call.unary(|()| target.last()).await
                 }
                 _ => call.unimplemented(),
@@ -108,7 +108,8 @@ const _: () = {
         fn last(&self) -> impl __rpc::Future<Output = Result<()>> + __rpc::Send {
             self.0
                 .unary(
-                    &__METHODS[1 + ::core::cfg!(all(feature = "extra", unix)) as usize],
+                    &__METHODS[1
+                        + ::core::cfg!(all(feature = "extra", unix)) as __rpc::usize],
                     (),
                 )
         }

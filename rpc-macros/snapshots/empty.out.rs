@@ -5,25 +5,25 @@ pub trait Empty: ::core::marker::Send + ::core::marker::Sync + 'static {}
     EmptyClient, #[doc =
     "Server of [`Empty`]. Add it to a router to serve an implementation of the trait."]
     EmptyServer, #[doc = "Represents the service `Empty`, which `Empty` declares."]
-    __Empty::EmptyService
+    __of_Empty::EmptyService
 }
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service("Empty", "", __METHODS);
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
-        __Empty::EmptyService::descriptor,
+        __of_Empty::EmptyService::descriptor,
         [],
     );
-    impl __Empty::EmptyService {
+    impl __of_Empty::EmptyService {
         ///Returns the static description of the service: its names, messages and settings.
         #[must_use]
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
     }
-    impl<__T: Empty> __rpc::Service<__T> for __Empty::EmptyService {
-        const NAME: &'static str = "Empty";
+    impl<__T: Empty> __rpc::Service<__T> for __of_Empty::EmptyService {
+        const NAME: &'static __rpc::str = "Empty";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[];
         ::blixard_rpc::__serve!(__T, __SERVICE);
         async fn answer(_: __rpc::Arc<__T>, call: __rpc::Incoming) -> __rpc::Outcome {

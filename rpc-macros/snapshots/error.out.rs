@@ -1,7 +1,8 @@
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     #[::blixard_rpc::message]
-    enum BankErrorDetail {
+    #[proto_name("BankErrorDetail")]
+    enum __BankErrorDetail {
         /// The account does not exist.
         ///
         /// With the code `NOT_FOUND`.
@@ -15,7 +16,7 @@ const _: () = {
     impl __rpc::Detailed for BankError {
         const PACKAGE: &'static str = "bank.v1";
         fn describe(schema: &mut __rpc::Schema) -> __rpc::String {
-            <BankErrorDetail as __rpc::Message>::describe(schema)
+            <__BankErrorDetail as __rpc::Message>::describe(schema)
         }
     }
     impl ::core::convert::From<BankError> for __rpc::Status {
@@ -23,12 +24,12 @@ const _: () = {
             let text = __rpc::text(&error);
             let (code, detail) = match error {
                 BankError::NoAccount { id } => {
-                    (__rpc::Code::NotFound, BankErrorDetail::NoAccount { id })
+                    (__rpc::Code::NotFound, __BankErrorDetail::NoAccount { id })
                 }
                 BankError::Broke(value) => {
-                    (__rpc::Code::FailedPrecondition, BankErrorDetail::Broke(value))
+                    (__rpc::Code::FailedPrecondition, __BankErrorDetail::Broke(value))
                 }
-                BankError::Closed => (__rpc::Code::Unknown, BankErrorDetail::Closed {}),
+                BankError::Closed => (__rpc::Code::Unknown, __BankErrorDetail::Closed {}),
                 BankError::Other(status) => return status,
             };
             __rpc::with_detail(
@@ -41,11 +42,13 @@ const _: () = {
     impl ::core::convert::From<__rpc::Status> for BankError {
         fn from(status: __rpc::Status) -> Self {
             match __rpc::detail(&status, "type.googleapis.com/bank.v1.BankErrorDetail") {
-                __rpc::Option::Some(BankErrorDetail::NoAccount { id }) => {
+                __rpc::Option::Some(__BankErrorDetail::NoAccount { id }) => {
                     Self::NoAccount { id }
                 }
-                __rpc::Option::Some(BankErrorDetail::Broke(value)) => Self::Broke(value),
-                __rpc::Option::Some(BankErrorDetail::Closed {}) => Self::Closed,
+                __rpc::Option::Some(__BankErrorDetail::Broke(value)) => {
+                    Self::Broke(value)
+                }
+                __rpc::Option::Some(__BankErrorDetail::Closed {}) => Self::Closed,
                 __rpc::Option::None => Self::Other(status),
             }
         }

@@ -47,7 +47,7 @@ pub struct GreeterGreetRequest {
     "Server of [`Greeter`]. Add it to a router to serve an implementation of the trait."]
     GreeterServer, #[doc =
     "Represents the service `demo.v1.Greeter`, which `Greeter` declares."]
-    __Greeter::GreeterService
+    __of_Greeter::GreeterService
 }
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
@@ -58,7 +58,7 @@ const _: () = {
         __METHODS,
     );
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
-        __Greeter::GreeterService::descriptor,
+        __of_Greeter::GreeterService::descriptor,
         [
             __rpc::unary::<GreeterGreetRequest, Greeting>("/demo.v1.Greeter/Greet")
                 .with_docs("Greets one person."),
@@ -74,15 +74,15 @@ const _: () = {
                 .with_argument("event", ""),
         ],
     );
-    impl __Greeter::GreeterService {
+    impl __of_Greeter::GreeterService {
         ///Returns the static description of the service: its names, messages and settings.
         #[must_use]
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }
     }
-    impl<__T: Greeter> __rpc::Service<__T> for __Greeter::GreeterService {
-        const NAME: &'static str = "demo.v1.Greeter";
+    impl<__T: Greeter> __rpc::Service<__T> for __of_Greeter::GreeterService {
+        const NAME: &'static __rpc::str = "demo.v1.Greeter";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 1, 2, 4];
         ::blixard_rpc::__serve!(__T, __SERVICE);
         async fn answer(

@@ -16,20 +16,20 @@ pub trait Mistakes: ::core::marker::Send + ::core::marker::Sync + 'static {
     "Server of [`Mistakes`]. Add it to a router to serve an implementation of the trait."]
     MistakesServer, #[doc =
     "Represents the service `Mistakes`, which `Mistakes` declares."]
-    __Mistakes::MistakesService
+    __of_Mistakes::MistakesService
 }
 use ::blixard_rpc::ConnectClient as _;
 #[allow(deprecated, unused, clippy::all)]
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
-    impl __Mistakes::MistakesService {
+    impl __of_Mistakes::MistakesService {
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             ::core::unreachable!()
         }
     }
     ::blixard_rpc::__client!(pub MistakesClient, connect);
-    impl<__T: Mistakes> __rpc::Service<__T> for __Mistakes::MistakesService {
-        const NAME: &'static str = "";
+    impl<__T: Mistakes> __rpc::Service<__T> for __of_Mistakes::MistakesService {
+        const NAME: &'static __rpc::str = "";
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             ::core::unreachable!()
         }

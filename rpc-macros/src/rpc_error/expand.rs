@@ -2,7 +2,7 @@
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
-use syn::{Data, DeriveInput, Ident};
+use syn::{Data, DeriveInput, Ident, ext::IdentExt};
 
 use super::{
     model::{Field, Payload, RpcError, Variant},
@@ -60,7 +60,9 @@ fn conversions(error: &RpcError) -> TokenStream {
         other_statuses,
         ..
     } = error;
-    let detail = format_ident!("{ident}Detail");
+    // The name in Rust differs, so that it hides no type of the user.
+    let proto_name = format!("{}Detail", ident.unraw());
+    let detail = format_ident!("__{proto_name}");
     // A missing `Display` is reported at the name of the enum.
     let here = Span::call_site().located_at(ident.span());
     let text = quote_spanned!(here=> __rpc::text(&error));
@@ -103,6 +105,7 @@ fn conversions(error: &RpcError) -> TokenStream {
     });
     quote! {
         #[::blixard_rpc::message]
+        #[proto_name(#proto_name)]
         #(#attrs)*
         enum #detail {
             #(#declared),*

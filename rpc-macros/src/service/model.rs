@@ -168,9 +168,10 @@ pub(crate) fn server(service: &Ident) -> Ident {
     format_ident!("{}Server", service.unraw(), span = service.span())
 }
 
-/// Returns the path of the type that represents the service: `__Greeter::GreeterService`.
+/// Returns the path of the type that represents the service: `__of_Greeter::GreeterService`.
+/// No other generated name begins with `__of_`, so the module is distinct for every trait name.
 pub(crate) fn marker(service: &Ident) -> TokenStream {
-    let module = format_ident!("__{}", service.unraw(), span = Span::call_site());
+    let module = format_ident!("__of_{}", service.unraw(), span = Span::call_site());
     let name = format_ident!("{}Service", service.unraw(), span = Span::call_site());
     quote!(#module::#name)
 }

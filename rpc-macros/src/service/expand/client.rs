@@ -4,7 +4,7 @@
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
-use syn::{FnArg, Pat};
+use syn::{FnArg, Pat, ext::IdentExt};
 
 use super::common;
 use crate::service::model::{Field, Method, Request, Response, Service};
@@ -37,7 +37,7 @@ pub(super) fn client(service: &Service) -> TokenStream {
 /// Imports the trait with `connect` into the module of the service, unless the service has a method with this name.
 pub(super) fn connect(service: &Service) -> Option<TokenStream> {
     let mut names = service.methods.iter().map(|it| &it.signature.ident);
-    names.all(|name| name != "connect").then(|| {
+    names.all(|name| name.unraw() != "connect").then(|| {
         quote!(
             use ::blixard_rpc::ConnectClient as _;
         )

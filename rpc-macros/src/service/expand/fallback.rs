@@ -84,7 +84,7 @@ fn implementations(input: &RawTrait, prefix: &Ident) -> TokenStream {
     quote! {
         #own
         impl<__T: #ident> __rpc::Service<__T> for #marker {
-            const NAME: &'static str = "";
+            const NAME: &'static __rpc::str = "";
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 ::core::unreachable!()
             }

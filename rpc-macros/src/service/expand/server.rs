@@ -40,7 +40,7 @@ pub(super) fn server(service: &Service) -> TokenStream {
     };
     quote! {
         impl<__T: #ident> __rpc::Service<__T> for #marker {
-            const NAME: &'static str = #full_name;
+            const NAME: &'static __rpc::str = #full_name;
             const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[#(#without_context),*];
             ::blixard_rpc::__serve!(__T, __SERVICE);
             async fn answer(
