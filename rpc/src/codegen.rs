@@ -6,6 +6,7 @@ pub use std::{
     future::Future,
     marker::Send,
     option::Option::{self, None, Some},
+    primitive::{bool, str, usize},
     result::Result as StdResult,
     string::String,
     sync::{Arc, OnceLock},
@@ -85,7 +86,10 @@ macro_rules! __message {
             }
 
             #[inline]
-            fn other_bytes(&self, codec: $crate::codegen::Codec) -> $crate::codegen::Option<usize> {
+            fn other_bytes(
+                &self,
+                codec: $crate::codegen::Codec,
+            ) -> $crate::codegen::Option<$crate::codegen::usize> {
                 $crate::codegen::other_bytes(self, codec)
             }
 
@@ -107,7 +111,7 @@ macro_rules! __message {
             const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::LengthDelimited;
 
             #[inline]
-            fn is_default(&self) -> bool {
+            fn is_default(&self) -> $crate::codegen::bool {
                 false
             }
 
@@ -145,7 +149,7 @@ macro_rules! __enumeration {
             const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::Varint;
 
             #[inline]
-            fn is_default(&self) -> bool {
+            fn is_default(&self) -> $crate::codegen::bool {
                 $crate::codegen::Numbered::number(self) == 0
             }
 
@@ -186,7 +190,7 @@ macro_rules! __newtype {
             const WIRE: $crate::codegen::WireType = <$inner as $crate::codegen::Value>::WIRE;
 
             #[inline]
-            fn is_default(&self) -> bool {
+            fn is_default(&self) -> $crate::codegen::bool {
                 $crate::codegen::Value::is_default(&self.0)
             }
 
@@ -450,7 +454,7 @@ macro_rules! __client {
 macro_rules! __shared {
     ($trait:ident { $($methods:tt)* }) => {
         impl<__T: $trait> $trait for $crate::codegen::Arc<__T> {
-            $crate::__forward!($($methods)*);
+            $crate::__forward!($trait; $($methods)*);
         }
     };
 }
@@ -459,7 +463,7 @@ macro_rules! __shared {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __forward {
-    ($(
+    ($trait:ident; $(
         $(#[$attribute:meta])*
         fn $name:ident(&$self:ident $(, $argument:ident: $type:ty)* $(,)?) $(-> $output:ty)?;
     )*) => {$(
@@ -469,7 +473,8 @@ macro_rules! __forward {
             $(, $argument: $type)*
         ) -> impl $crate::codegen::Future<Output = $crate::__output!($($output)?)>
         + $crate::codegen::Send {
-            (**$self).$name($($argument),*)
+            // With method syntax, methods of the prelude such as `into` would take precedence.
+            $trait::$name(&**$self $(, $argument)*)
         }
     )*};
 }
@@ -532,7 +537,7 @@ macro_rules! __message_stub {
         impl $crate::codegen::Value for $type {
             const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::LengthDelimited;
 
-            fn is_default(&self) -> bool {
+            fn is_default(&self) -> $crate::codegen::bool {
                 ::core::unreachable!()
             }
 

@@ -247,7 +247,7 @@ mod tests {
         const WITHOUT_CONTEXT: &'static [usize] = &[0];
 
         fn descriptor() -> &'static ServiceDescriptor {
-            __Third::ThirdService::descriptor()
+            __of_Third::ThirdService::descriptor()
         }
 
         async fn serve(_: Arc<()>, call: Call) -> Result<Response> {
@@ -273,7 +273,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hand_written_service_can_wrap_a_generated_one() {
-        let server = Server::<Counting<__First::FirstService>, _>::new(Handlers);
+        let server = Server::<Counting<__of_First::FirstService>, _>::new(Handlers);
         let client = FirstClient::new(Channel::new(Memory::new(server)));
         assert_eq!(client.double(21).await.unwrap(), 42);
         let status = client.double(u32::MAX).await.unwrap_err();
@@ -289,8 +289,8 @@ mod tests {
         );
         let mut shortcuts = Shortcuts::default();
         let calls = [
-            (__Second::SecondService::descriptor(), 0),
-            (__Third::ThirdService::descriptor(), 3),
+            (__of_Second::SecondService::descriptor(), 0),
+            (__of_Third::ThirdService::descriptor(), 3),
         ];
         for (service, response_bytes) in calls.repeat(3) {
             let mut exchange = Exchange {
