@@ -30,6 +30,12 @@ async fn a_key_is_private_and_is_never_replaced() {
         "{ticket}"
     );
     user.fails(
+        &format!("blixard ticket new {key} --relay https://relay.example/eu 2>&1 | sed -n 1p >&2"),
+        2,
+        "would ignore this path",
+    )
+    .await;
+    user.fails(
         "chmod 644 .config/blixard/key; blixard key show",
         2,
         "chmod 600",

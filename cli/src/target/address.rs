@@ -57,7 +57,11 @@ pub(crate) fn parse_relay(text: &str) -> Result<RelayUrl, &'static str> {
         .parse()
         .ok()
         .filter(|url: &RelayUrl| ["http", "https"].contains(&url.scheme()));
-    url.ok_or("expected a URL such as https://relay.example.org")
+    let url = url.ok_or("expected a URL such as https://relay.example.org")?;
+    if !matches!(url.path(), "/" | "/relay") || url.fragment().is_some() {
+        return Err("iroh connects to /relay on the host, and would ignore this path or fragment");
+    }
+    Ok(url)
 }
 
 const NOT_A_KEY: &str =

@@ -6,6 +6,7 @@ mod connect;
 mod late_headers;
 mod message_size;
 mod method_deadline;
+mod origin;
 mod reflection;
 mod tower_services;
 mod transcode;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::Uri;
+use http::{Uri, uri::PathAndQuery};
 use http_body::{Body as HttpBody, Frame};
 use tonic::body::Body as TonicBody;
 
@@ -51,6 +51,8 @@ pub struct Grpc<S> {
     service: S,
     options: Arc<MessageOptions>,
     origin: Origin,
+    /// Path and query of the origin, if it has any.
+    prefix: Option<PathAndQuery>,
     oneway: Oneway,
     confirmed: Confirmed,
 }
@@ -62,15 +64,20 @@ impl<S> Grpc<S> {
             service,
             options: Arc::default(),
             origin: Origin::default(),
+            prefix: None,
             oneway: Oneway::default(),
             confirmed: Confirmed::default(),
         }
     }
 
     /// Sets the scheme and authority of requests. Services that do not set them themselves need this; tonic's `Channel` does not.
+    ///
+    /// A path in `origin` precedes the path of each method, for proxies that select the server by
+    /// such a prefix. If `origin` has a query, all calls fail with `INVALID_ARGUMENT`.
     #[must_use]
     pub fn with_origin(mut self, origin: Uri) -> Self {
         let parts = origin.into_parts();
+        self.prefix = parts.path_and_query.filter(|path| path != "/");
         self.origin = Origin {
             scheme: parts.scheme,
             authority: parts.authority,
@@ -104,7 +111,10 @@ where
 {
     async fn call(self, request: Request) -> Result<Response> {
         let (streams, recall) = (request.body.is_stream(), request.recall.clone());
-        let (request, pending) = encode_request(request, &self.options, &self.origin)?;
+        let (mut request, pending) = encode_request(request, &self.options, &self.origin)?;
+        if let Some(prefix) = &self.prefix {
+            *request.uri_mut() = prefixed(prefix, request.uri())?;
+        }
         let mut service = self.service;
         let ready = async {
             let ready = poll_fn(|cx| service.poll_ready(cx)).await;
@@ -165,6 +175,20 @@ impl<S> fmt::Debug for Grpc<S> {
             .field("options", &self.options)
             .finish_non_exhaustive()
     }
+}
+
+/// Inserts the path of an origin before the path of a call.
+fn prefixed(prefix: &PathAndQuery, uri: &Uri) -> Result<Uri> {
+    let invalid = |why: &dyn fmt::Display| {
+        Status::invalid_argument(format!("invalid origin for a call: {why}")).with_not_accepted()
+    };
+    if prefix.query().is_some() {
+        return Err(invalid(&"it has a query; send such values as metadata"));
+    }
+    let method = uri.path_and_query().map_or("", PathAndQuery::as_str);
+    let path = [prefix.path().trim_end_matches('/'), method].concat();
+    let prefixed = http::uri::Builder::from(uri.clone()).path_and_query(path);
+    prefixed.build().map_err(|error| invalid(&error))
 }
 
 /// Splits a request body into the body and a guard. Dropping the guard ends the body with an error, and HTTP/2 resets the stream.
