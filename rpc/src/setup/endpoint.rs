@@ -29,7 +29,7 @@ pub enum Reach {
     /// Peers also use the public relays and the address lookup of n0, the makers of iroh. A server can be behind NAT, and its key is enough
     /// to reach it.
     Internet,
-    /// Peers also use these relays.
+    /// Peers also use these relays. iroh replaces the path of each URL with `/relay`.
     Relays(Vec<RelayUrl>),
 }
 

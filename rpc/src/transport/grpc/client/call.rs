@@ -208,6 +208,12 @@ fn head(
 fn uri(method: &Method, origin: &Origin) -> Result<Uri> {
     let path = match method {
         Method::Known(method) => Bytes::from_static(method.path.as_bytes()),
+        // `http` would drop the fragment, and another method would answer.
+        Method::Path(path) if path.contains('#') => {
+            return Err(Status::unimplemented(format!(
+                "{path:?} is not a path: it contains `#`"
+            )));
+        }
         Method::Path(path) => Bytes::copy_from_slice(path.as_bytes()),
     };
     let path = PathAndQuery::from_maybe_shared(path).map_err(|error| {

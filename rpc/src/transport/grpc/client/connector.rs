@@ -474,6 +474,12 @@ impl FromStr for GrpcPeer {
                 .."http://localhost".parse()?
             });
         }
+        // `http` would drop the rest. The text is not repeated, since `#` may be in a password.
+        if text.contains('#') {
+            return Err(Status::invalid_argument(
+                "the address of a gRPC server cannot contain `#`; expected http://host:port",
+            ));
+        }
         let uri: Uri = text.trim().parse().map_err(|error| {
             Status::invalid_argument(format!(
                 "{text:?} is not the address of a gRPC server: {error}"
@@ -525,6 +531,7 @@ mod tests {
             ("http://user@host:1", "user"),
             ("http://host/path", "path"),
             ("http://host:99999", "port"),
+            ("http://host#a:7", "`#`"),
             ("http://host:0", "port"),
             ("https://[::1]:", "port"),
             ("", "address"),
