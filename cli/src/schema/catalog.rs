@@ -3,10 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use blixard_rpc::{
-    Channel, Code, Layer as _, Status, middleware::Deadline, reflection::ReflectionClient,
+    Channel, Code, Layer as _, Status, middleware::Deadline, proto::EncodedFiles,
+    reflection::ReflectionClient, transcode::decode_file,
 };
+use bytes::Bytes;
+use prost::Message as _;
 use prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
-use prost_types::FileDescriptorProto;
+use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
 use super::{declaration::Declaration, files::SchemaArgs};
 use crate::{
@@ -17,6 +20,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct Schema {
     pub(crate) pool: DescriptorPool,
+    /// The files as they were read, by name. The pool has lost their editions.
+    originals: BTreeMap<String, Bytes>,
     /// Full names, in order.
     services: Vec<String>,
     reflection: Option<ReflectionClient>,
@@ -43,6 +48,7 @@ impl Schema {
         services.dedup();
         Ok(Self {
             pool: DescriptorPool::global(),
+            originals: BTreeMap::new(),
             services,
             reflection: Some(reflection),
         })
@@ -51,6 +57,7 @@ impl Schema {
     pub(crate) fn of_files(args: &SchemaArgs) -> Result<Self> {
         let mut schema = Self {
             pool: DescriptorPool::global(),
+            originals: BTreeMap::new(),
             services: Vec::new(),
             reflection: None,
         };
@@ -102,6 +109,7 @@ impl Schema {
     /// Finds `package.Service/Method`. The package and the service may be left out if the rest is unambiguous.
     pub(crate) async fn method(&mut self, typed: &str) -> Result<MethodDescriptor> {
         let typed = typed.trim().trim_start_matches(['/', '.']);
+        let mut undescribed = None;
         let methods: Vec<_> = match typed.rsplit_once(['/', '.']) {
             Some((service, _)) if !self.services.iter().any(|name| name == typed) => {
                 self.service(service).await?.methods().collect()
@@ -111,7 +119,9 @@ impl Schema {
                     .services()
                     .await?
                     .into_iter()
-                    .filter_map(|(_, service)| service.ok())
+                    .filter_map(|(_, service)| {
+                        service.map_err(|error| undescribed = Some(error)).ok()
+                    })
                     .collect();
                 services
                     .iter()
@@ -126,6 +136,12 @@ impl Schema {
                 .into_iter()
                 .map(|method| (method_name(&method), method)),
         )
+        .map_err(|mut error| {
+            if let Some(cause) = undescribed {
+                error.message += &format!(" (a service was not searched: {})", cause.message);
+            }
+            error
+        })
     }
 
     /// Finds a service, a method, a message or an enum.
@@ -152,7 +168,7 @@ impl Schema {
         let Some(reflection) = self.reflection.as_mut().filter(|_| !is_known) else {
             return Ok(());
         };
-        let files = match reflection.files(symbol).await {
+        let files = match reflection.encoded_files(symbol).await {
             Err(status) if status.code() == Code::NotFound => return Ok(()),
             files => files.map_err(explain)?,
         };
@@ -163,11 +179,28 @@ impl Schema {
         })
     }
 
-    pub(super) fn add(&mut self, files: Vec<FileDescriptorProto>) -> Result<(), String> {
-        let mut files: BTreeMap<_, _> = files
-            .into_iter()
-            .map(|file| (file.name().to_owned(), file))
-            .collect();
+    /// Encodes files of the pool as a descriptor set.
+    pub(crate) fn encode(&self, set: &FileDescriptorSet) -> Vec<u8> {
+        let files = set
+            .file
+            .iter()
+            .map(|file| match self.originals.get(file.name()) {
+                Some(original) => original.clone(),
+                None => file.encode_to_vec().into(),
+            });
+        EncodedFiles {
+            files: files.collect(),
+        }
+        .encode_to_vec()
+    }
+
+    pub(super) fn add(&mut self, encoded: Vec<Bytes>) -> Result<(), String> {
+        let mut files = BTreeMap::new();
+        for original in encoded {
+            let file = decode_file(&original).map_err(|status| status.message().to_owned())?;
+            self.originals.insert(file.name().to_owned(), original);
+            files.insert(file.name().to_owned(), file);
+        }
         // A missing import is harmless if it only declares options. Otherwise, the pool reports the missing type.
         for import in files
             .values()
@@ -180,10 +213,6 @@ impl Schema {
                     name: Some(import),
                     ..Default::default()
                 });
-        }
-        // prost-reflect knows no editions. Their default encoding and presence are compatible with proto2.
-        for file in files.values_mut().filter(|file| file.syntax() != "proto3") {
-            file.syntax = None;
         }
         let mut pool = self.pool.clone();
         pool.add_file_descriptor_protos(files.into_values())

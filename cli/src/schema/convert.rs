@@ -3,6 +3,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use blixard_rpc::{Code, Status, status::Detail, transcode::Transcoder};
 use bytes::Bytes;
+use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 
@@ -115,13 +116,14 @@ impl Schema {
                 include_str!("error_details.proto"),
             )
             .ok()?;
-            self.add(vec![file.into()]).ok()?;
+            self.add(vec![file.file_descriptor_proto().encode_to_vec().into()])
+                .ok()?;
         }
         self.pool.get_message_by_name(name)
     }
 }
 
-/// Returns the type that a conversion lacks. prost-reflect reports it only as text.
+/// Returns the type that a conversion lacks. The transcoder reports it only as text.
 fn missing_type(status: &Status) -> Option<&str> {
     Some(
         status

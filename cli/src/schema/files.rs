@@ -6,9 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use blixard_rpc::proto::EncodedFiles;
+use bytes::Bytes;
 use clap::Args;
 use prost::Message as _;
-use prost_types::{FileDescriptorProto, FileDescriptorSet};
+use prost_types::FileDescriptorSet;
 use protox::{
     Compiler,
     file::{ChainFileResolver, File, FileResolver, GoogleFileResolver},
@@ -48,15 +50,16 @@ impl SchemaArgs {
         !self.proto.is_empty() || !self.descriptors.is_empty()
     }
 
-    pub(super) fn read(&self) -> Result<Vec<FileDescriptorProto>> {
+    pub(super) fn read(&self) -> Result<Vec<Bytes>> {
         let mut files = self.compile()?;
         for path in &self.descriptors {
             let bytes = fs::File::open(path)
                 .and_then(text::read_bytes)
                 .map_err(|error| Error::file("read", path, error))?;
             let set = FileDescriptorSet::decode(&*bytes)
+                .and_then(|_| EncodedFiles::decode(&*bytes))
                 .ok()
-                .filter(|set| !set.file.is_empty());
+                .filter(|set| !set.files.is_empty());
             files.extend(
                 set.ok_or_else(|| {
                     Error::file(
@@ -65,13 +68,13 @@ impl SchemaArgs {
                         "it is not a descriptor set; pass .proto files with --proto",
                     )
                 })?
-                .file,
+                .files,
             );
         }
         Ok(files)
     }
 
-    fn compile(&self) -> Result<Vec<FileDescriptorProto>> {
+    fn compile(&self) -> Result<Vec<Bytes>> {
         let canonical = |path: &PathBuf| {
             path.canonicalize()
                 .map_err(|error| Error::file("read", path, error))
@@ -140,7 +143,7 @@ impl SchemaArgs {
                     .iter_mut()
                     .chain(&mut file.dependency)
                     .for_each(&mut rename);
-                files.push(file);
+                files.push(file.encode_to_vec().into());
             }
         }
         Ok(files)

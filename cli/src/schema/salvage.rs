@@ -1,17 +1,18 @@
 //! [`salvage`]: JSON for messages with values that proto3 JSON cannot represent, such as an `Any` of an unknown type.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use blixard_rpc::transcode::Transcoder;
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MapKey, ReflectMessage as _, Value as Field};
 use serde_json::{Value, json};
 
 /// Converts a message, and replaces each such value with the reason and its encoding.
 pub(super) fn salvage(message: &DynamicMessage) -> Value {
-    let error = match serde_json::to_value(message) {
+    let error = match to_json(message) {
         Ok(json) => return json,
         Err(error) => error,
     };
-    let raw = || json!({ "@error": error.to_string(), "@base64": STANDARD.encode(message.encode_to_vec()) });
+    let raw = || json!({ "@error": error, "@base64": STANDARD.encode(message.encode_to_vec()) });
     if message.descriptor().package_name() == "google.protobuf" {
         return raw();
     }
@@ -22,10 +23,16 @@ pub(super) fn salvage(message: &DynamicMessage) -> Value {
             nested.push((field.json_name().to_owned(), json));
         }
     }
-    match serde_json::to_value(scalars) {
+    match to_json(&scalars) {
         Ok(Value::Object(scalars)) => scalars.into_iter().chain(nested).collect(),
         _ => raw(),
     }
+}
+
+fn to_json(message: &DynamicMessage) -> Result<Value, String> {
+    let json = Transcoder::new(message.descriptor()).to_json(message.encode_to_vec().into());
+    let json = json.map_err(|status| status.message().to_owned())?;
+    serde_json::from_str(&json).map_err(|error| error.to_string())
 }
 
 /// Converts a field if it contains messages.

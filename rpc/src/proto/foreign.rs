@@ -179,7 +179,10 @@ converted!(iroh::EndpointAddr, String, |_| ValueType::scalar(Type::String, "Endp
 
 #[cfg(feature = "chrono")]
 converted!(chrono::DateTime<chrono::Utc>, std::time::SystemTime, <std::time::SystemTime as Value>::value_type,
-    to(time) Ok::<_, &str>(std::time::SystemTime::from(*time)),
+    to(time) match time.timestamp_subsec_nanos() {
+        ..1_000_000_000 => Ok(std::time::SystemTime::from(*time)),
+        _ => Err("a time is in a leap second, which google.protobuf.Timestamp cannot represent"),
+    },
     from(time) Ok::<_, String>(Self::from(time)));
 
 #[cfg(feature = "jiff")]

@@ -49,7 +49,8 @@ pub use overhead::encoded_limit_bytes;
 pub use prost::encoding::WireType;
 pub(crate) use scalar::{SLICE, SLICED};
 pub use schema::{
-    Describe, FieldInfo, FieldType, MethodInfo, NumberInfo, Reserved, Schema, SchemaError,
-    ServiceInfo, TypeBody, TypeInfo, ValueType, VariantInfo, VariantPayload, file, file_set, print,
-    text, texts,
+    Describe, EncodedFiles, FieldInfo, FieldType, MethodInfo, NumberInfo, Reserved, Schema,
+    SchemaError, ServiceInfo, TypeBody, TypeInfo, ValueType, VariantInfo, VariantPayload, file,
+    file_set, print, text, texts,
 };
+pub(crate) use schema::{encode_file, partition};

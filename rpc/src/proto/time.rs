@@ -281,6 +281,26 @@ mod tests {
         }
     }
 
+    #[cfg(feature = "chrono")]
+    #[test]
+    fn a_leap_second_is_rejected() {
+        #[message]
+        struct Event {
+            at: chrono::DateTime<chrono::Utc>,
+        }
+        for codec in [Codec::Protobuf, Codec::Postcard] {
+            let encode = |at: &str| {
+                Event {
+                    at: at.parse().unwrap(),
+                }
+                .encode(codec, &mut BytesMut::new())
+            };
+            let status = encode("2016-12-31T23:59:60Z").unwrap_err();
+            assert!(status.message().contains("leap second"), "{status}");
+            encode("2016-12-31T23:59:59.999999999Z").unwrap();
+        }
+    }
+
     #[test]
     fn received_times_out_of_range_are_errors() {
         // wait { seconds: i64::MAX }, and at { seconds: 253402300800 }

@@ -13,7 +13,13 @@ use super::{
         ServerReflectionResponse, ServiceResponse,
     },
 };
-use crate::{call::Streaming, code::Code, method::MAX_MESSAGE_BYTES, status::Result};
+use crate::{
+    call::Streaming,
+    code::Code,
+    method::{MAX_MESSAGE_BYTES, ServiceDescriptor},
+    proto::SchemaError,
+    status::Result,
+};
 
 /// Maximum size of a request, in bytes. A larger request is answered with an error that does not repeat the request.
 pub const MAX_QUESTION_BYTES: usize = 4 * 1024;
@@ -36,11 +42,19 @@ pub(super) struct Answers(Arc<State>);
 struct State {
     services: Vec<&'static str>,
     files: Files,
+    undescribed: Undescribed,
 }
 
+/// Services that cannot be described, with the reasons.
+pub(super) type Undescribed = Vec<(&'static ServiceDescriptor, SchemaError)>;
+
 impl Answers {
-    pub(super) fn new(services: Vec<&'static str>, files: Files) -> Self {
-        Self(Arc::new(State { services, files }))
+    pub(super) fn new(services: Vec<&'static str>, files: Files, undescribed: Undescribed) -> Self {
+        Self(Arc::new(State {
+            services,
+            files,
+            undescribed,
+        }))
     }
 
     fn stream(
@@ -98,9 +112,7 @@ impl State {
             Some(MessageRequest::FileByFilename(name)) => {
                 self.file(self.files.named(name), sent, "file", name)
             }
-            Some(MessageRequest::FileContainingSymbol(name)) => {
-                self.file(self.files.declaring(name), sent, "symbol", name)
-            }
+            Some(MessageRequest::FileContainingSymbol(name)) => self.symbol(name, sent),
             Some(MessageRequest::FileContainingExtension(ExtensionRequest {
                 containing_type,
                 extension_number,
@@ -135,6 +147,21 @@ impl State {
         MessageResponse::Services(ListServiceResponse {
             service: services.collect(),
         })
+    }
+
+    fn symbol(&self, name: &str, sent: &mut Sent) -> MessageResponse {
+        let parent = name.rsplit_once('.').map_or("", |(parent, _)| parent);
+        match self
+            .undescribed
+            .iter()
+            .find(|(service, _)| [name, parent].contains(&service.name))
+        {
+            Some((service, error)) => failed(
+                Code::Internal,
+                format!("{} cannot be described: {error}", service.name),
+            ),
+            None => self.file(self.files.declaring(name), sent, "symbol", name),
+        }
     }
 
     fn file(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use prost::Message as _;
 use prost_types::FileDescriptorProto;
 
@@ -59,6 +60,18 @@ impl ReflectionClient {
     /// Returns `NOT_FOUND` if the server does not know the symbol, `UNIMPLEMENTED` if it has no reflection, and `RESOURCE_EXHAUSTED` beyond
     /// [`MAX_SCHEMA_BYTES`] or [`MAX_SCHEMA_FILES`].
     pub async fn files(&mut self, symbol: &str) -> Result<Vec<FileDescriptorProto>> {
+        let files = self.encoded_files(symbol).await?.into_iter();
+        files
+            .map(|file| FileDescriptorProto::decode(file).map_err(|_| malformed()))
+            .collect()
+    }
+
+    /// Returns the same files as [`files`](Self::files), as the server has sent them. Only this form
+    /// contains editions, features and custom options.
+    ///
+    /// # Errors
+    /// The same as for [`files`](Self::files).
+    pub async fn encoded_files(&mut self, symbol: &str) -> Result<Vec<Bytes>> {
         let mut files = Received::default();
         files.add(
             self.ask(MessageRequest::FileContainingSymbol(symbol.into()))
@@ -120,7 +133,7 @@ impl ReflectionClient {
 #[derive(Default)]
 struct Received {
     /// `None` marks a file that was requested in vain.
-    by_name: BTreeMap<String, Option<FileDescriptorProto>>,
+    by_name: BTreeMap<String, Option<Bytes>>,
     imports: Vec<String>,
     size_bytes: usize,
 }
@@ -135,13 +148,13 @@ impl Received {
             if !matches!(self.by_name.get(file.name()), Some(Some(_))) {
                 self.size_bytes += encoded.len();
                 self.imports.extend_from_slice(&file.dependency);
-                self.insert(file.name().to_owned(), Some(file))?;
+                self.insert(file.name().to_owned(), Some(encoded))?;
             }
         }
         Ok(())
     }
 
-    fn insert(&mut self, name: String, file: Option<FileDescriptorProto>) -> Result<()> {
+    fn insert(&mut self, name: String, file: Option<Bytes>) -> Result<()> {
         self.by_name.insert(name, file);
         if self.size_bytes > MAX_SCHEMA_BYTES || self.by_name.len() > MAX_SCHEMA_FILES {
             return Err(Status::resource_exhausted(format!(

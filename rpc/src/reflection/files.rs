@@ -3,8 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
+
+use crate::{method::ServiceDescriptor, proto::encode_file};
 
 /// File descriptors of the services of a router. The index is built once and does not change.
 #[derive(Debug, Default)]
@@ -28,7 +29,7 @@ struct Symbol {
 }
 
 impl Files {
-    pub(super) fn new(set: &FileDescriptorSet) -> Self {
+    pub(super) fn new(set: &FileDescriptorSet, services: &[&ServiceDescriptor]) -> Self {
         let names: HashMap<String, usize> = set
             .file
             .iter()
@@ -39,7 +40,10 @@ impl Files {
         for (at, file) in set.file.iter().enumerate() {
             let imports = file.dependency.iter().filter_map(|name| names.get(name));
             this.files.push(File {
-                encoded: file.encode_to_vec().into(),
+                encoded: encode_file(
+                    file,
+                    services.iter().filter_map(|it| it.file_descriptor_set),
+                ),
                 imports: imports.copied().collect(),
             });
             let package = file.package();
@@ -172,6 +176,7 @@ pub(super) struct Sent(Vec<bool>);
 
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
     use prost_types::{FileDescriptorProto, field_descriptor_proto::Type};
 
     use super::*;
@@ -206,7 +211,7 @@ mod tests {
                 file("d", &[]),
             ],
         };
-        let files = Files::new(&set);
+        let files = Files::new(&set, &[]);
         let a = files.named("a").unwrap();
         let mut sent = Sent::default();
         assert_eq!(
@@ -250,7 +255,7 @@ mod tests {
                 },
             ],
         };
-        let files = Files::new(&set);
+        let files = Files::new(&set, &[]);
         let more = files.named("more");
         assert_eq!(files.extensions_of("shop.v1.Order"), Some(vec![7, 100]));
         assert_eq!(files.extensions_of("shop.v1.Around"), Some(vec![]));

@@ -1,14 +1,15 @@
 //! Adds reflection to a [`Router`].
 
 use super::{
-    answers::Answers,
+    answers::{Answers, Undescribed},
     api::{V1AlphaServer, V1AlphaService, V1Server, V1Service},
     files::Files,
 };
 use crate::{
     method::{ServiceDescriptor, file_descriptor_set},
-    proto::SchemaError,
+    proto::{SchemaError, partition},
     server::Router,
+    status::OneLine,
 };
 
 impl Router {
@@ -21,21 +22,51 @@ impl Router {
     ///
     /// # Errors
     /// Returns an error if two types of a package have the same name, or if the descriptor set of a service does not match the service.
+    /// [`partial_reflection`](Self::partial_reflection) describes the other services in that case.
     ///
     /// # Panics
     /// Panics if the router has another implementation of reflection.
     #[track_caller]
-    pub fn reflection(mut self) -> Result<Self, SchemaError> {
+    pub fn reflection(self) -> Result<Self, SchemaError> {
+        let (router, undescribed) = self.reflect();
+        match undescribed.into_iter().next() {
+            Some((_, error)) => Err(error),
+            None => Ok(router),
+        }
+    }
+
+    /// Adds [reflection](Self::reflection) even if some services cannot be described.
+    ///
+    /// Such a service is still listed and served. The reason is logged, and is the answer to clients
+    /// that ask for its schema. If two services have different types with the same name, the first
+    /// service in alphabetical order is described.
+    ///
+    /// # Panics
+    /// Panics if the router has another implementation of reflection.
+    #[must_use]
+    #[track_caller]
+    pub fn partial_reflection(self) -> Self {
+        let (router, undescribed) = self.reflect();
+        for (service, error) in undescribed {
+            tracing::warn!(service = service.name, error = %OneLine(&error), "serving a service without reflection");
+        }
+        router
+    }
+
+    #[track_caller]
+    fn reflect(mut self) -> (Self, Undescribed) {
         let own = [V1Service::descriptor(), V1AlphaService::descriptor()];
         self = own.into_iter().fold(self, Self::without);
         let mut services: Vec<&ServiceDescriptor> = self.services().chain(own).collect();
         services.sort_unstable_by_key(|service| service.name);
-        let files = Files::new(&file_descriptor_set(&services)?);
+        let (set, undescribed) = partition(&services, file_descriptor_set);
+        let files = Files::new(&set, &services);
         let names = services.iter().map(|service| service.name).collect();
-        let answers = Answers::new(names, files);
-        Ok(self
+        let answers = Answers::new(names, files, undescribed.clone());
+        let router = self
             .add(V1Server::new(answers.clone()))
-            .add(V1AlphaServer::new(answers)))
+            .add(V1AlphaServer::new(answers));
+        (router, undescribed)
     }
 
     #[cfg(any(feature = "iroh", feature = "config"))]

@@ -17,10 +17,16 @@
 //! ```
 
 mod cost;
+mod editions;
 mod explain;
+mod field;
 mod pool;
+mod read;
+mod scalar;
 mod transcoder;
+mod write;
 
+pub use editions::decode_file;
 pub use pool::{descriptors, find_method};
 pub use prost_reflect;
 pub use transcoder::{MAX_JSON_BYTES, Transcoder};

@@ -2,8 +2,10 @@
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
+use super::editions::decode_file;
 use crate::{
     method::{ServiceDescriptor, file_descriptor_set},
+    proto::encode_file,
     status::{Result, Status},
 };
 
@@ -12,8 +14,13 @@ use crate::{
 /// # Errors
 /// Returns `INTERNAL` if two types of a package have the same name, or if the descriptor set of a service does not match the service.
 pub fn descriptors(services: &[&ServiceDescriptor]) -> Result<DescriptorPool> {
-    let files =
+    let mut files =
         file_descriptor_set(services).map_err(|error| Status::internal(error.to_string()))?;
+    for file in files.file.iter_mut().filter(|it| it.syntax() == "editions") {
+        let sets = services.iter().filter_map(|it| it.file_descriptor_set);
+        *file = decode_file(&encode_file(file, sets))
+            .map_err(|status| Status::internal(status.message().to_owned()))?;
+    }
     let mut pool = DescriptorPool::global();
     pool.add_file_descriptor_set(files)
         .map_err(|error| Status::internal(error.to_string()))?;

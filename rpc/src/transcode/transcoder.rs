@@ -1,12 +1,11 @@
 //! [`Transcoder`]: converts the messages of one type.
 
 use bytes::Bytes;
-use prost::Message as _;
-use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
-use serde_json::{Deserializer, Serializer};
+use prost_reflect::MessageDescriptor;
+use serde_json::Deserializer;
 use serde_path_to_error::Track;
 
-use super::{cost::Cost, explain::mismatch};
+use super::{cost::Cost, explain::mismatch, read::Reader, write::Json};
 use crate::{
     call::check_size,
     method::MAX_MESSAGE_BYTES,
@@ -23,8 +22,8 @@ pub const MAX_JSON_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 #[derive(Clone, Debug)]
 pub struct Transcoder {
     message: MessageDescriptor,
-    read: DeserializeOptions,
-    write: SerializeOptions,
+    ignores_unknown: bool,
+    emits_defaults: bool,
     is_pretty: bool,
 }
 
@@ -34,8 +33,8 @@ impl Transcoder {
     pub const fn new(message: MessageDescriptor) -> Self {
         Self {
             message,
-            read: DeserializeOptions::new(),
-            write: SerializeOptions::new(),
+            ignores_unknown: false,
+            emits_defaults: false,
             is_pretty: false,
         }
     }
@@ -43,14 +42,14 @@ impl Transcoder {
     /// Sets whether unknown fields and enum values in JSON are ignored. Servers ignore them to accept calls of newer clients.
     #[must_use]
     pub fn ignore_unknown(mut self, ignore: bool) -> Self {
-        self.read = self.read.deny_unknown_fields(!ignore);
+        self.ignores_unknown = ignore;
         self
     }
 
     /// Sets whether JSON contains the fields that have their default value.
     #[must_use]
     pub fn emit_defaults(mut self, emit: bool) -> Self {
-        self.write = self.write.skip_default_fields(!emit);
+        self.emits_defaults = emit;
         self
     }
 
@@ -69,13 +68,16 @@ impl Transcoder {
         Cost::check_json(json)?;
         let (mut reader, mut track) = (Deserializer::from_slice(json), Track::new());
         let tracked = serde_path_to_error::Deserializer::new(&mut reader, &mut track);
-        let message =
-            DynamicMessage::deserialize_with_options(self.message.clone(), tracked, &self.read)
-                .and_then(|message| reader.end().map(|()| message))
-                .map_err(|error| {
-                    Status::invalid_argument(mismatch(&self.message, &track.path(), &error))
-                })?;
-        let encoded = message.encode_to_vec();
+        let root = Reader {
+            of: &self.message,
+            ignores_unknown: self.ignores_unknown,
+        };
+        let encoded = root
+            .message(tracked)
+            .and_then(|message| reader.end().map(|()| message))
+            .map_err(|error| {
+                Status::invalid_argument(mismatch(&self.message, &track.path(), &error))
+            })?;
         check_size(encoded.len(), MAX_MESSAGE_BYTES, self.message.full_name())?;
         Ok(encoded.into())
     }
@@ -92,13 +94,15 @@ impl Transcoder {
             ))
         };
         let message = Cost::default().decode(self.message.clone(), message, 1)?;
-        let mut json = Vec::new();
-        let written = if self.is_pretty {
-            message.serialize_with_options(&mut Serializer::pretty(&mut json), &self.write)
-        } else {
-            message.serialize_with_options(&mut Serializer::new(&mut json), &self.write)
+        let json = Json {
+            of: &message,
+            emits_defaults: self.emits_defaults,
         };
-        written.map_err(|error| failed(&error))?;
-        String::from_utf8(json).map_err(|error| failed(&error))
+        let written = if self.is_pretty {
+            serde_json::to_string_pretty(&json)
+        } else {
+            serde_json::to_string(&json)
+        };
+        written.map_err(|error| failed(&error))
     }
 }

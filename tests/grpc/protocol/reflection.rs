@@ -467,3 +467,43 @@ async fn adding_reflection_again_replaces_it() {
 }
 
 const _: () = assert!(MAX_ANSWER_BYTES < 4 << 20, "stock clients read 4 MiB");
+
+/// ```proto
+/// edition = "2023";
+/// option features.message_encoding = DELIMITED;
+/// message A { A a = 1; }
+/// service Edited {}
+/// ```
+const EDITED: &[u8] = b"\x0a\x35\x0a\x01e\
+    \x22\x12\x0a\x01A\x12\x0d\x0a\x01a\x18\x01\x20\x01\x28\x0b\x32\x02.A\
+    \x32\x08\x0a\x06Edited\x42\x05\x92\x03\x02\x28\x02\x62\x08editions\x70\xe8\x07";
+
+#[iroh_service(file_descriptor_set = EDITED)]
+trait Edited {}
+
+impl Edited for () {}
+
+#[tokio::test]
+async fn the_descriptor_set_of_a_service_keeps_its_edition() {
+    use blixard_rpc::{
+        reflection::ReflectionClient,
+        transcode::{Transcoder, decode_file, descriptors},
+    };
+
+    let router = Router::new()
+        .add(EditedServer::new(()))
+        .reflection()
+        .unwrap();
+    let mut client = ReflectionClient::new(blixard_rpc::Channel::new(router));
+    assert_eq!(
+        client.encoded_files("Edited").await.unwrap(),
+        [&EDITED[2..]]
+    );
+
+    let pool = descriptors(&[EditedService::descriptor()]).unwrap();
+    let transcoder = Transcoder::new(pool.get_message_by_name("A").unwrap());
+    assert_eq!(transcoder.to_protobuf(br#"{"a":{}}"#).unwrap(), "\x0b\x0c");
+
+    let future = decode_file(&[&EDITED[2..], b"\x70\xff\x07"].concat()).unwrap_err();
+    assert!(future.message().contains("edition after"), "{future}");
+}

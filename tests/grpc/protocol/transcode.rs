@@ -11,10 +11,12 @@ fn transcoder(name: &str) -> Transcoder {
         syntax = "proto3";
         import "google/protobuf/any.proto";
         import "google/protobuf/duration.proto";
+        import "google/protobuf/timestamp.proto";
         enum Mood { CALM = 0; KIND = 1; }
         message All {
             repeated All more = 1; int64 big_number = 2; bytes data = 3; Mood mood = 4; map<uint32, Mood> moods = 5;
             google.protobuf.Duration within = 6; google.protobuf.Any any = 7; double ratio = 8; All next = 9;
+            google.protobuf.Timestamp at = 10; float small = 11; oneof choice { bool yes = 12; bool no = 13; }
         }"#;
     let mut pool = DescriptorPool::global();
     pool.add_file_descriptor_proto(
@@ -69,7 +71,7 @@ fn mistakes_name_the_field_and_the_allowed_values() {
         ),
         (r#"{"data": "not base64!"}"#, "field `data`", "base64"),
         (r#"{"within": 5}"#, "field `within`", "\"1.5s\""),
-        (r#"{"any": {}}"#, "field `any`", "@type"),
+        (r#"{"any": {"mood": 1}}"#, "field `any`", "@type"),
         ("7", "All", "an object"),
         ("{} {}", "the message is not valid JSON", "column 4"),
     ] {
@@ -82,6 +84,59 @@ fn mistakes_name_the_field_and_the_allowed_values() {
             "{json}: {status}"
         );
     }
+}
+
+#[test]
+fn values_are_not_replaced_with_nearby_values() {
+    let all = transcoder("All");
+    for (json, cause) in [
+        (r#"{"at": "2031-05-06T07:08:60Z"}"#, "leap seconds"),
+        (
+            r#"{"more": [{"at": "2017-01-01T00:59:60.5+01:00"}]}"#,
+            "leap seconds",
+        ),
+        (
+            r#"{"any": {"at": "2031-05-06T07:08:60Z", "@type": "a/All"}}"#,
+            "leap seconds",
+        ),
+        (r#"{"at": "2031-05-06T07:08:09.0000000001Z"}"#, "9 digits"),
+        (r#"{"within": "0.0000000001s"}"#, "9 digits"),
+        (r#"{"bigNumber": 1.00000000000000000001}"#, "an integer"),
+        (r#"{"bigNumber": -9223372036854775809}"#, "an integer"),
+        (r#"{"bigNumber": "1e2147483647"}"#, "an integer"),
+        (r#"{"bigNumber": ""}"#, "an integer"),
+        (r#"{"ratio": "1e999"}"#, "invalid value"),
+        (r#"{"small": "1e39"}"#, "invalid value"),
+        (r#"{"bigNumber": 1, "big_number": 2}"#, "twice"),
+        (r#"{"moods": {"1": 0, "01": 1}}"#, "twice"),
+        (r#"{"yes": false, "no": false}"#, "oneof"),
+    ] {
+        let status = all
+            .clone()
+            .ignore_unknown(true)
+            .to_protobuf(json.as_bytes())
+            .unwrap_err();
+        assert!(status.message().contains(cause), "{json}: {status}");
+    }
+    for (number, exact) in [
+        ("9007199254740993.0", "9007199254740993"),
+        ("-9.223372036854775807e18", "-9223372036854775807"),
+        ("1200e-2", "12"),
+        ("0.05E+3", "50"),
+    ] {
+        let encoded = all.to_protobuf(format!(r#"{{"bigNumber":{number}}}"#).as_bytes());
+        assert_eq!(
+            all.to_json(encoded.unwrap()).unwrap(),
+            format!(r#"{{"bigNumber":"{exact}"}}"#)
+        );
+    }
+}
+
+#[test]
+fn nested_any_values_fit_on_the_stack() {
+    let any = transcoder("google.protobuf.Any");
+    let json = r#"{"@type":"a/All","any":"#.repeat(99) + "{}" + &"}".repeat(99);
+    assert!(any.to_protobuf(json.as_bytes()).unwrap().len() > 99);
 }
 
 #[test]

@@ -16,6 +16,7 @@
 mod descriptor;
 mod descriptor_set;
 mod docs;
+mod encoded;
 mod error;
 mod print;
 mod set;
@@ -23,8 +24,11 @@ mod types;
 mod wellknown;
 
 pub use descriptor::{MethodInfo, ServiceInfo};
+pub use encoded::EncodedFiles;
+pub(crate) use encoded::encode_file;
 pub use error::SchemaError;
 pub use print::print;
+pub(crate) use set::partition;
 pub use set::{file, file_set, text, texts};
 pub use types::{
     Describe, FieldInfo, FieldType, NumberInfo, Reserved, Schema, TypeBody, TypeInfo, ValueType,

@@ -94,6 +94,32 @@ pub fn file_set(services: &[ServiceInfo]) -> Result<FileDescriptorSet, SchemaErr
     Ok(set)
 }
 
+/// Describes the services that `describe` accepts together, and returns the errors of the others.
+/// Of two services that contradict each other, the first is accepted.
+pub(crate) fn partition<S: Copy, T, E>(
+    services: &[S],
+    describe: impl Fn(&[S]) -> Result<T, E>,
+) -> (T, Vec<(S, E)>)
+where
+    T: Default,
+{
+    if let Ok(all) = describe(services) {
+        return (all, Vec::new());
+    }
+    let (mut description, mut accepted, mut refused) = (T::default(), Vec::new(), Vec::new());
+    for service in services {
+        accepted.push(*service);
+        match describe(&accepted) {
+            Ok(larger) => description = larger,
+            Err(error) => {
+                accepted.pop();
+                refused.push((*service, error));
+            }
+        }
+    }
+    (description, refused)
+}
+
 /// A service and its descriptor set.
 struct Service<'a> {
     info: &'a ServiceInfo,

@@ -1,12 +1,13 @@
 //! [`ConnectProtocol`]: the descriptors with which a server converts JSON.
 
-use std::{fmt, sync::OnceLock};
+use std::{collections::HashMap, fmt, sync::OnceLock};
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
 use crate::{
     call::Method,
     dispatch::BoxFuture,
+    proto::partition,
     server::Router,
     status::{Result, Status},
     transcode::{descriptors, find_method},
@@ -14,7 +15,7 @@ use crate::{
 
 pub(crate) struct ConnectProtocol {
     /// Services of the router. Described at the first call.
-    own: OnceLock<Result<DescriptorPool>>,
+    own: OnceLock<HashMap<&'static str, Result<DescriptorPool>>>,
     /// Returns the services of the router's fallback.
     forwarded: Box<dyn Fn() -> BoxFuture<'static, Result<DescriptorPool>> + Send + Sync>,
 }
@@ -37,10 +38,13 @@ impl ConnectProtocol {
         method: &Method,
     ) -> Result<MethodDescriptor> {
         let pool = match method {
-            Method::Known(_) => self
-                .own
-                .get_or_init(|| descriptors(&router.services().collect::<Vec<_>>()))
-                .clone()?,
+            Method::Known(known) => {
+                let own = self.own.get_or_init(|| describe_each(router));
+                own.get((known.service)().name)
+                    .cloned()
+                    .transpose()?
+                    .unwrap_or_default()
+            }
             Method::Path(_) => (self.forwarded)().await?,
         };
         find_method(&pool, method.path())
@@ -52,4 +56,17 @@ impl fmt::Debug for ConnectProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConnectProtocol").finish_non_exhaustive()
     }
+}
+
+/// Returns the descriptors for each service. Services share them where possible, because an `Any`
+/// may contain a message of another service.
+fn describe_each(router: &Router) -> HashMap<&'static str, Result<DescriptorPool>> {
+    let services: Vec<_> = router.services().collect();
+    let (shared, others) = partition(&services, descriptors);
+    let mut pools: HashMap<_, _> = services
+        .iter()
+        .map(|it| (it.name, Ok(shared.clone())))
+        .collect();
+    pools.extend(others.iter().map(|(it, _)| (it.name, descriptors(&[it]))));
+    pools
 }

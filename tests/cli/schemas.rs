@@ -1,0 +1,106 @@
+//! Editions, JSON forms, and schemas with a mistake.
+
+use blixard_harness::tools;
+use blixard_rpc::{Result, iroh_service, serve, transport::grpc::GrpcServer};
+
+use crate::user::User;
+
+#[tokio::test]
+async fn bytes_and_json_equal_those_of_the_protobuf_library() {
+    if tools::find("PYTHON_WITH_GRPC", "python/bin/python").is_none() {
+        return;
+    }
+    let user = User::new();
+    user.write("encodings_check.py", include_str!("schemas.py"));
+    for schema in ["forms", "defaults", "inherited"] {
+        user.ok(&format!(
+            "${{PYTHON_WITH_GRPC:-python}} encodings_check.py {schema}"
+        ))
+        .await;
+    }
+}
+
+mod shop {
+    #[blixard_rpc::message]
+    pub(super) struct Item {
+        price: u32,
+    }
+}
+
+mod depot {
+    #[blixard_rpc::message]
+    pub(super) struct Item {
+        shelf: String,
+    }
+}
+
+#[iroh_service(package = "foreign.v1")]
+trait Both {
+    async fn mix(&self, _shop: shop::Item, _depot: depot::Item) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[iroh_service(package = "foreign.v1")]
+trait Depot {
+    async fn store(&self, item: depot::Item) -> Result<depot::Item> {
+        Ok(item)
+    }
+}
+
+#[iroh_service(package = "foreign.v1")]
+trait Shop {
+    async fn sell(&self, item: shop::Item) -> Result<shop::Item> {
+        Ok(item)
+    }
+}
+
+impl Both for () {}
+impl Depot for () {}
+impl Shop for () {}
+
+#[tokio::test]
+async fn two_messages_of_one_name_affect_only_their_services() {
+    let mut user = User::new();
+    let router = user
+        .router()
+        .add(BothServer::new(()))
+        .add(DepotServer::new(()))
+        .add(ShopServer::new(()));
+    let explains = |text: &str| {
+        let parts = ["shop::Item", "depot::Item", "#[proto_name("];
+        assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+    };
+    explains(&router.clone().reflection().unwrap_err().to_string());
+    user.serve(serve(router.clone())).await;
+    for target in ["$URL", "$TICKET"] {
+        assert!(
+            user.ok(&format!("blixard list {target}"))
+                .await
+                .contains("Greet")
+        );
+        user.ok(&format!("blixard call {target} Greet")).await;
+        let stored = format!(r#"blixard call {target} Store '{{"shelf":"A"}}'"#);
+        assert_eq!(user.ok(&stored).await, r#"{"shelf":"A"}"#);
+        for method in ["Both/Mix", "Sell"] {
+            explains(&user.run(&format!("blixard call {target} {method}")).await.2);
+        }
+    }
+
+    let server = GrpcServer::new(router)
+        .connect_protocol()
+        .bind("127.0.0.1:0")
+        .await
+        .unwrap();
+    user.set("CONNECT", server.local_addr().unwrap());
+    let post = async |method: &str, json: &str| {
+        user.ok(&format!("curl -s --noproxy '*' -H content-type:application/json -d '{json}' $CONNECT/foreign.v1.{method}")).await
+    };
+    for (method, json) in [
+        ("Depot/Store", r#"{"shelf":"A"}"#),
+        ("Shop/Sell", r#"{"price":7}"#),
+    ] {
+        assert_eq!(post(method, json).await, json);
+    }
+    explains(&post("Both/Mix", "{}").await);
+}
