@@ -13,6 +13,7 @@ mod guide;
 #[allow(dead_code, reason = "these tests have their own server")]
 #[path = "../foreign/program.rs"]
 mod program;
+mod schemas;
 #[path = "../foreign/server_checks.rs"]
 mod server_checks;
 #[path = "../foreign/service.rs"]

@@ -68,7 +68,7 @@ impl Describe {
                 ));
             }
             let set = declaration.files();
-            fs::write(path, set.encode_to_vec())
+            fs::write(path, schema.encode(&set))
                 .map_err(|error| Error::file("write", path, error))?;
             let names = set.file.iter().map(|file| file.name());
             return output.result(&names.clone().collect(), names);

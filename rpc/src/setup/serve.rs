@@ -23,7 +23,7 @@ use crate::{
     middleware::{Next, from_fn},
     pool::Pool,
     server::Router,
-    status::{OneLine, Result, Status},
+    status::{Result, Status},
     transport::{
         Memory,
         iroh::{
@@ -151,13 +151,7 @@ impl Serve {
     /// [`RELAY_TIMEOUT`](super::RELAY_TIMEOUT).
     pub async fn spawn(mut self) -> Result<Serving> {
         if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
-            match self.router.clone().reflection() {
-                Ok(router) => self.router = router,
-                // Generated clients can call the services nevertheless.
-                Err(error) => {
-                    tracing::warn!(error = %OneLine(&error), "serving without reflection")
-                }
-            }
+            self.router = self.router.partial_reflection();
         }
         let key = self.identity.key()?;
         let sockets = match (&self.address, &self.identity) {
