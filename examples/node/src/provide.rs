@@ -75,7 +75,7 @@ impl fmt::Debug for Provided {
 /// Sends notices, and then files, one after the other. A single thread reads and sends them.
 #[must_use]
 pub fn send(notices: Vec<String>, files: Vec<Provided>) -> Streaming<BackUpResponse> {
-    let (parts, stream) = Streaming::channel(QUEUED);
+    let (parts, stream) = Streaming::strict_channel(QUEUED);
     let runtime = Handle::current();
     spawn_blocking(move || {
         let send = |part| runtime.block_on(parts.send(BackUpResponse { part }));
@@ -100,6 +100,7 @@ pub fn send(notices: Vec<String>, files: Vec<Provided>) -> Streaming<BackUpRespo
             }
             send(BackupPart::End(size_bytes))?;
         }
+        parts.finish();
         Ok(())
     });
     stream

@@ -365,18 +365,10 @@ impl<E: Engine> Raft for Inbound<E> {
         let sender = self.checked_sender(cx, &begin.cluster, begin.target)?;
         let (shared, engine) = (Arc::clone(&self.shared), Arc::clone(&self.engine));
         let call = SnapshotCall::begin(shared, engine, sender, &begin).await?;
-        let (progress, answers) = Streaming::channel(4);
-        // A separate task reads chunks even if the caller does not read the answers yet. The task ends when the answers are dropped.
-        tokio::spawn(async move {
-            let result = tokio::select! {
-                result = call.receive(begin, parts, &progress) => result,
-                () = progress.closed() => return,
-            };
-            if let Err(status) = result {
-                let _ = progress.fail(status).await;
-            }
-        });
-        Ok(Streaming::new(answers))
+        // A separate task reads chunks even if the caller does not read the answers yet.
+        Ok(Streaming::spawn(4, |progress| async move {
+            call.receive(begin, parts, &progress).await
+        }))
     }
 
     async fn election_messages(

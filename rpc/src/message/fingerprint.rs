@@ -22,6 +22,7 @@ pub fn fingerprint(service: &'static ServiceDescriptor) -> Fingerprint {
 /// Returns the text that is hashed.
 fn canonical(service: &'static ServiceDescriptor) -> String {
     let mut schema = Schema::default();
+    // The first line is part of the wire format. It is no address of this project.
     let mut text = String::from("https://github.com/blixard/blixard-rpc schema 1\n");
     for method in service.methods {
         let [request, response] = [method.request, method.response].map(|describe| {

@@ -122,7 +122,8 @@ impl<D: Dispatch> Dispatch for Retried<D> {
                 .get_or_insert_with(|| Arc::clone(&self.recall));
         }
         let Some(template) = RequestTemplate::of(&request) else {
-            return self.inner.dispatch(request).await;
+            let check = request.executions.watch();
+            return self.inner.dispatch(request).await.map_err(check);
         };
         let idempotent = request
             .method

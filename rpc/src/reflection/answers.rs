@@ -72,6 +72,7 @@ impl Answers {
                 Some((answer, (service, questions, sent)))
             },
         ))
+        .until_shutdown()
     }
 }
 

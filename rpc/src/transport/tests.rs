@@ -431,10 +431,7 @@ async fn oneway_calls_are_done_when_queued_and_wait_when_there_are_too_many() {
 #[tokio::test(start_paused = true)]
 async fn oneway_calls_are_dropped_while_no_handler_ends() {
     let (client, echo) = in_memory();
-    let (before, began) = (
-        crate::observe::oneway_dropped_total(),
-        tokio::time::Instant::now(),
-    );
+    let (before, began) = (crate::observe::oneway_dropped_total(), Instant::now());
     let limited = client.with(Duration::from_secs(60));
     for _ in 0..MAX_ONEWAY_IN_FLIGHT + 3 {
         limited.oneway(method(NOTE), Text::from("hang")).await;

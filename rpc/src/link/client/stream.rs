@@ -39,7 +39,6 @@ pub(super) async fn call<L: Link>(
         request.codec,
         state.budget.clone(),
     );
-
     writer.put(FrameType::Request, Some(request.codec), false, |out| {
         state.put_request_head(&request, out);
     });

@@ -6,7 +6,6 @@ mod connection;
 mod connector;
 mod handover;
 mod happy_eyeballs;
-
 mod pins;
 mod refusals;
 mod streams;
