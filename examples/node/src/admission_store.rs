@@ -289,7 +289,10 @@ impl AdmissionStore {
 /// node in the configuration file may be outdated.
 pub(crate) async fn check_configured(replica: &Replica, id: u64) -> Result<(), KvError> {
     let admission = parsed(Ok(replica.get(key()).await?))?;
-    if admission.removed().any(|it| it.id() == Some(id)) {
+    let configured = MemberSettings::of(id, &replica.info(id)?);
+    if admission.removed().any(|it| it.id() == Some(id))
+        || configured.is_some_and(|it| admission.is_removed(&it.key.to_string()))
+    {
         return Err(KvError::Other(Status::failed_precondition(format!(
             "node {id} was removed or replaced before: use `member add` or `member replace`"
         ))));

@@ -318,6 +318,12 @@ impl ClusterHost {
         let joined = admission.node(id);
         if !new.key.is_empty() {
             let node = peers::node(new)?;
+            // The admission would end the removal, so that the access files would count again.
+            if (admission.removed()).any(|it| it.has_key(node.key()) && it.id().is_none()) {
+                return Err(Status::failed_precondition(
+                    "this key was revoked: give the node a new key",
+                ));
+            }
             let holder = member.map(|it| it.key.to_string());
             let holder = holder.as_deref().or_else(|| joined.map(Record::key));
             if holder.is_some_and(|key| !node.has_key(key)) {
@@ -417,11 +423,12 @@ impl ClusterHost {
             let members = host.0.replica.membership().members();
             members.get(&id).and_then(|it| it.info.store())
         };
-        let before = store(self);
+        // An interrupted attempt leaves a learner that has the new folder already.
+        let (before, was_voter) = (store(self), self.is_voter(id));
         // The member runs where it did before, but with another folder.
         let info = MemberInfo::default();
         self.0.replica.membership().replace(id, info).await?;
-        Ok(store(self) != before)
+        Ok(store(self) != before || !was_voter)
     }
 
     async fn transfer_to(&self, id: u64) -> Result<bool> {

@@ -222,6 +222,7 @@ async fn change(
     let done = change(&cluster).await;
     if done.is_ok()
         && let Ok(list) = cluster.list().await
+        && admin.trusts(&list).await
     {
         files::write_members(folder, &list.members)?;
     }

@@ -375,7 +375,12 @@ impl Replica {
     }
 
     /// Returns the configured information about a member.
-    fn info(&self, id: u64) -> Result<MemberInfo, KvError> {
+    /// Returns the description of a member that was passed to [`open`](Self::open).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if there is no such member.
+    pub fn info(&self, id: u64) -> Result<MemberInfo, KvError> {
         let address = self.addresses.get(&id);
         let address = address.ok_or_else(|| failed(format!("there is no member {id}")))?;
         Ok(MemberInfo::from(&BasicNode::new(address)))

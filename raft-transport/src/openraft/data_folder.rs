@@ -186,8 +186,10 @@ fn identify(
         ));
     }
     let mut transactions = read(&meta, TRANSACTIONS)?.unwrap_or(0);
-    // A log without an id gets a new one, by which the cluster recognizes a lost folder.
-    let is_behind = store.is_some() && !Mark::confirms(folder, transactions)?;
+    // An empty log gets a new id, by which the cluster recognizes a lost folder. A log of the first
+    // release has a vote, but no id.
+    let was_used = store.is_some() || meta.get(VOTE).map_err(broken)?.is_some();
+    let is_behind = was_used && !Mark::confirms(folder, transactions)?;
     if is_behind {
         // The mark is replaced, so the log keeps the doubt. The new mark covers this transaction.
         transactions += 1;

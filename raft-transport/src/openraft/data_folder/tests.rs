@@ -451,3 +451,28 @@ async fn a_copy_that_is_written_over_the_files_is_recognized() {
         assert!(!folder.is_in_doubt());
     }
 }
+
+#[tokio::test]
+async fn a_log_of_the_first_release_is_in_doubt_beside_a_later_mark() {
+    for has_mark in [false, true] {
+        let folder = used_folder().await;
+        let log = Database::open(folder.0.join("log.redb")).unwrap();
+        let writing = log.begin_write().unwrap();
+        for key in [STORE, ORIGIN, TRANSACTIONS] {
+            writing.open_table(META).unwrap().remove(key).unwrap();
+        }
+        writing.commit().unwrap();
+        drop(log);
+        let stamp = redb::TableDefinition::<(), ()>::new("blixard");
+        for file in ["log.redb", "state.redb"] {
+            let database = Database::open(folder.0.join(file)).unwrap();
+            let writing = database.begin_write().unwrap();
+            writing.delete_table(stamp).unwrap();
+            writing.commit().unwrap();
+        }
+        if !has_mark {
+            fs::remove_file(folder.mark()).unwrap();
+        }
+        assert_eq!(folder.is_in_doubt(), has_mark);
+    }
+}
