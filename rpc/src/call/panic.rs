@@ -24,12 +24,9 @@ fn panicked(path: &str, name: &str, payload: Box<dyn Any + Send>) -> Status {
         // An incomplete stream whose error type cannot hold the status.
         Ok(status) => status.with_accepted(),
         Err(payload) => {
-            tracing::error!(
-                path,
-                panic = panic_message(&*payload),
-                "the {name} panicked"
-            );
-            Status::unknown(format!("the {name} panicked"))
+            let what = format!("the {name} panicked");
+            tracing::error!(path, panic = panic_message(&*payload), "{what}");
+            Status::unknown(what)
         }
     }
 }

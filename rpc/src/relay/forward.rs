@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     call::{Body, Codec, Expiry, Request, Response, Side},
+    code::Code,
     dispatch::{BoxFuture, Channel, Dispatch},
     status::{Result, Status},
 };
@@ -101,7 +102,8 @@ impl<D: Dispatch> Dispatch for Relay<D> {
 /// The refusal remains available as the source.
 fn without_resend(status: Status) -> Status {
     // A wrong codec concerns a client in this process, which encodes the call again.
-    if status.was_accepted() || status.is_wrong_codec() {
+    // No retry follows `UNIMPLEMENTED`, but the caller may try another server.
+    if status.was_accepted() || status.is_wrong_codec() || status.code() == Code::Unimplemented {
         status
     } else {
         status.clone().with_accepted().with_source(status)

@@ -20,7 +20,7 @@ pub(super) fn client(service: &Service) -> TokenStream {
         .map(|(position, method)| call(service, method, position));
     let connect = connect(service).map(|_| quote!(, connect));
     // Where the trait is not imported, a call of such a method would silently reach the base instead.
-    let is_in_base = |it: &Method| it.signature.ident == "flush" || it.signature.ident == "close";
+    let is_in_base = |it: &Method| ["flush", "close"].iter().any(|name| it.signature.ident.unraw() == name);
     let base = service
         .methods
         .iter()

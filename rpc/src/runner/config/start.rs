@@ -131,15 +131,11 @@ impl IrohSettings {
 }
 
 fn with_reflection(router: Router) -> Result<Router, ConfigError> {
-    let wrong = |why: String| ConfigError::one("", "reflection = true", why);
     if router.has_reflection() {
-        return Err(wrong(
-            "the router has it already; leave the key out, or set it to false".to_owned(),
-        ));
+        let why = "the router has it already; leave the key out, or set it to false";
+        return Err(ConfigError::one("", "reflection = true", why));
     }
-    router
-        .reflection()
-        .map_err(|error| wrong(error.to_string()))
+    Ok(router.partial_reflection())
 }
 
 #[cfg(not(all(

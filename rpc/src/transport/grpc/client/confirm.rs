@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::{
     call::{Body, Method, Request, Response},
+    metadata::Metadata,
     method::Priority,
     status::{Result, Status},
     transport::grpc::http2::lock,
@@ -36,12 +37,14 @@ impl Confirmed {
     pub(super) async fn check<F: Future<Output = Result<Response>>>(
         &self,
         status: Status,
-        method: Method,
+        (method, metadata): (Method, Metadata),
         call: impl FnOnce(Request) -> F,
     ) -> Status {
         let (service, _) = method.path().rsplit_once('/').unwrap_or_default();
         if !lock(&self.0).contains(service) {
             let mut probe = Request::by_path(format!("{service}/blixard-probe"), Body::empty());
+            // A proxy may need the metadata to authorize or route the probe.
+            probe.metadata = metadata;
             probe.priority = Priority::Critical;
             probe.set_extension(Probe);
             let answer = timeout(PROBE_TIMEOUT, call(probe)).await;

@@ -174,7 +174,7 @@ impl GrpcConnection {
         async move {
             let inner = &self.0;
             let place = self.place(WaitingCall::of(&request)).await?;
-            let method = request.method.clone();
+            let head = (request.method.clone(), request.metadata.clone());
             let status = {
                 let result = if Handover::takes(&request, &inner.streams) {
                     let _place = place;
@@ -191,7 +191,7 @@ impl GrpcConnection {
             Err(Box::pin(
                 inner
                     .confirmed
-                    .check(status, method, |probe| self.probe(probe)),
+                    .check(status, head, |probe| self.probe(probe)),
             )
             .await)
         }

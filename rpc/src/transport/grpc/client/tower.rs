@@ -155,14 +155,15 @@ where
         if request.is_oneway() {
             return self.oneway.run(request, |request| this.call(request)).await;
         }
-        let (method, refused) = (request.method.clone(), request.executions.send());
+        let head = (request.method.clone(), request.metadata.clone());
+        let refused = request.executions.send();
         let mut status = match this.call(request).await {
             Ok(response) => return Ok(response),
             Err(status) => status,
         };
         if status.is_unconfirmed() {
             let probe = |probe| self.clone().call(probe);
-            status = Box::pin(self.confirmed.check(status, method, probe)).await;
+            status = Box::pin(self.confirmed.check(status, head, probe)).await;
         }
         refused(&status);
         Err(status)
