@@ -72,6 +72,20 @@ async fn the_configuration_file_does_not_bring_back_a_replaced_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revoked_client_does_not_return_as_a_node() {
+    let (cluster, admin) = start("revoked-client", 2).await;
+    let key = SecretKey::generate().public().to_string();
+    assert!(patiently(admin.revoke(key.clone())).await.unwrap().changed);
+    let described = NewMember {
+        key,
+        iroh: cluster.layout.members[1].iroh.to_string(),
+        ..member(7)
+    };
+    let status = patiently(admin.add(described)).await.unwrap_err();
+    assert!(status.message().contains("was revoked"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_member_cannot_change_the_cluster() {
     let (cluster, _) = start("former", 2).await;
     // Like a recovery, this change leaves the key in the access file valid.

@@ -1,9 +1,9 @@
-//! Follows one-way calls after their caller has continued, so that a program can wait for them.
+//! Runs one-way calls, and follows them so that a program can wait for them.
 //!
-//! The client creates a [`Delivery`] for each call. Every channel on the way adds the call to its
-//! [`Deliveries`], and the transport keeps the delivery until the server has answered ([`Detached`]).
-//! The delivery travels in the request, so layers need not know about it, and it outlives the
-//! connections that a pool replaces.
+//! A one-way call passes layers, pools and transports like a unary call, so that a refused call is
+//! sent again. Its caller polls the call until a transport reports that the request is
+//! [queued](Delivery::queued), and then leaves the rest to a task. Every channel on the way adds the
+//! call to its [`Deliveries`]. The [`Delivery`] travels in the request, so layers need not know it.
 
 use std::{
     collections::BTreeSet,
@@ -12,20 +12,27 @@ use std::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
 
-use super::{Expiry, Method, Request, Response, Side};
+use super::{Body, Expiry, Method, Peer, Request, Response, Side};
 use crate::{
     observe,
     status::{Result, Status},
 };
 
 /// The one-way calls of a channel or a client.
-#[derive(Default)]
 pub(crate) struct Deliveries {
     is_closed: AtomicBool,
+    places: Arc<Semaphore>,
+    /// Whether the last call has found no place.
+    is_stalled: AtomicBool,
     state: Mutex<State>,
     on_end: Notify,
 }
@@ -100,6 +107,62 @@ impl Deliveries {
         self.is_closed.store(true, Ordering::Relaxed);
         self.flush().await
     }
+
+    /// Makes a one-way call for a transport. If the program has built the request without a client,
+    /// the transport takes the place of the client. A gateway waits for the answer, because its
+    /// caller may flush.
+    pub(crate) async fn carry<F>(
+        &self,
+        mut request: Request,
+        call: impl FnOnce(Request) -> F + Send + 'static,
+    ) -> Result<Response>
+    where
+        F: Future<Output = Result<Response>> + Send,
+    {
+        if !Delivery::is_missing(&request) {
+            return call(request).await;
+        }
+        let delivery = Arc::<Delivery>::default();
+        delivery.attach(&mut request);
+        let (method, executions) = (request.method.clone(), request.executions.clone());
+        let mut expiry = Expiry::new(method.clone(), Side::Client, request.deadline, None)?;
+        let call = async move { expiry.run(pin!(call(request))).await };
+        delivery.run(self, method, call).await?;
+        executions.count();
+        Ok(Response::new(Body::one(bytes::Bytes::new())))
+    }
+
+    /// Returns a place. A burst waits for the server, but a stalled server delays callers only once.
+    async fn place(&self, path: &str) -> Result<OwnedSemaphorePermit> {
+        let mut place = Arc::clone(&self.places).try_acquire_owned().ok();
+        if place.is_none()
+            && !self.is_stalled.load(Ordering::Relaxed)
+            && Handle::try_current().is_ok()
+        {
+            let freed = timeout(STALLED_AFTER, Arc::clone(&self.places).acquire_owned());
+            place = freed.await.ok().and_then(Result::ok);
+        }
+        self.is_stalled.store(place.is_none(), Ordering::Relaxed);
+        place.ok_or_else(|| {
+            Status::resource_exhausted(format!(
+                "{path}: {MAX_ONEWAY_IN_FLIGHT} one-way calls are in flight already: wait for them \
+                 with `flush`"
+            ))
+            .with_not_accepted()
+        })
+    }
+}
+
+impl Default for Deliveries {
+    fn default() -> Self {
+        Self {
+            is_closed: AtomicBool::new(false),
+            places: Arc::new(Semaphore::new(MAX_ONEWAY_IN_FLIGHT)),
+            is_stalled: AtomicBool::new(false),
+            state: Mutex::default(),
+            on_end: Notify::new(),
+        }
+    }
 }
 
 /// A one-way call. It ends when this value is dropped.
@@ -107,10 +170,69 @@ impl Deliveries {
 pub(crate) struct Delivery {
     /// The channels that the call has passed, and its number in each.
     channels: Mutex<Vec<(Arc<Deliveries>, u64)>>,
+    /// Runtime that completes the call. Set when the request is queued.
+    runtime: OnceLock<Handle>,
+    on_queued: Notify,
     failure: OnceLock<Status>,
 }
 
 impl Delivery {
+    /// Runs `call` until its request is queued, and then in a task.
+    ///
+    /// # Errors
+    /// Returns the status of a call that has failed before it was queued.
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        deliveries: &Deliveries,
+        method: Method,
+        call: impl Future<Output = Result<Response>> + Send + 'static,
+    ) -> Result<()> {
+        let place = deliveries.place(method.path()).await?;
+        let mut call = Box::pin(async move {
+            let (_place, mut body) = (place, call.await?.body);
+            while body.next().await.transpose()?.is_some() {}
+            Ok(())
+        });
+        let runtime = loop {
+            tokio::select! {
+                biased;
+                result = &mut call => return result,
+                () = self.on_queued.notified() => {}
+            }
+            if let Some(runtime) = self.runtime.get() {
+                break runtime;
+            }
+        };
+        let mut unfinished = Unfinished(Some(Arc::clone(self)));
+        runtime.spawn(async move {
+            let result = call.await;
+            if let (Some(delivery), Err(status)) = (unfinished.take(), result) {
+                if status.was_accepted() {
+                    tracing::debug!(path = method.path(), %status, "a one-way call failed");
+                } else {
+                    observe::oneway_dropped(method.path(), &status);
+                }
+                delivery.fail(status);
+            }
+        });
+        Ok(())
+    }
+
+    /// Lets the caller of a one-way call continue. Without a runtime, the caller completes the call.
+    pub(crate) fn queued(request: &Request, runtime: Option<Handle>) {
+        if let Some(delivery) = Self::of(request)
+            && let Some(runtime) = runtime
+            && delivery.runtime.set(runtime).is_ok()
+        {
+            delivery.on_queued.notify_one();
+        }
+    }
+
+    /// Returns whether this program has built the request without a client.
+    pub(crate) fn is_missing(request: &Request) -> bool {
+        matches!(request.peer, Peer::Memory) && Self::of(request).is_none()
+    }
+
     /// Adds the delivery to a request. The reference is weak, because a handler in the same process
     /// may keep the extensions of its request for ever.
     pub(crate) fn attach(self: &Arc<Self>, request: &mut Request) {
@@ -155,51 +277,18 @@ impl Drop for Delivery {
     }
 }
 
-/// Takes the place of the caller of a one-way call that a transport has queued.
-pub(crate) struct Detached {
-    /// `None` after the end of the call, and for requests that no client has created.
-    delivery: Option<Arc<Delivery>>,
-    method: Method,
-    deadline: Option<Instant>,
-}
+/// Fails a call whose task is dropped, because its runtime ends.
+struct Unfinished(Option<Arc<Delivery>>);
 
-impl Detached {
-    pub(crate) fn of(request: &Request) -> Self {
-        Self {
-            delivery: Delivery::of(request),
-            method: request.method.clone(),
-            deadline: request.deadline,
-        }
-    }
-
-    /// Waits for the end of `call` within its deadline, and records the result.
-    pub(crate) async fn complete(mut self, call: impl Future<Output = Result<Response>>) {
-        let answered = async {
-            let mut body = call.await?.body;
-            while body.next().await.transpose()?.is_some() {}
-            Ok(())
-        };
-        let result = match Expiry::new(self.method.clone(), Side::Client, self.deadline, None) {
-            Ok(mut expiry) => expiry.run(pin!(answered)).await,
-            // The request may be on its way already.
-            Err(status) => Err(status.with_accepted()),
-        };
-        let delivery = self.delivery.take();
-        let Err(status) = result else { return };
-        if status.was_accepted() {
-            tracing::debug!(path = self.method.path(), %status, "a one-way call failed");
-        } else {
-            observe::oneway_dropped(self.method.path(), &status);
-        }
-        if let Some(delivery) = delivery {
-            delivery.fail(status);
-        }
+impl Unfinished {
+    fn take(&mut self) -> Option<Arc<Delivery>> {
+        self.0.take()
     }
 }
 
-impl Drop for Detached {
+impl Drop for Unfinished {
     fn drop(&mut self) {
-        if let Some(delivery) = &self.delivery {
+        if let Some(delivery) = &self.0 {
             delivery.fail(Status::unavailable(
                 "the task that carried the call was ended",
             ));
@@ -216,3 +305,9 @@ fn closed() -> Status {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+/// Maximum number of one-way calls in flight on a channel.
+pub(crate) const MAX_ONEWAY_IN_FLIGHT: usize = 4096;
+
+/// Maximum time for which a call waits for a place.
+const STALLED_AFTER: Duration = Duration::from_secs(5);

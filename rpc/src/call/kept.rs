@@ -12,7 +12,7 @@ use super::{Body, Request, replay::ReplayBuffer};
 /// Parts of a request that are needed to send it again: everything but the messages, and as many messages as [`MAX_KEPT_BYTES`] allows.
 ///
 /// [`MAX_KEPT_BYTES`]: super::MAX_KEPT_BYTES
-pub(crate) struct Kept {
+pub(super) struct Kept {
     /// The request without its messages.
     head: Request,
     messages: Messages,
@@ -27,7 +27,7 @@ enum Messages {
 impl Kept {
     /// Prepares `request` for being sent again. The caller then sends `request`. `total_bytes` counts the bytes kept by all calls of a
     /// channel.
-    pub(crate) fn of(request: &mut Request, total_bytes: &Arc<AtomicUsize>) -> Self {
+    pub(super) fn of(request: &mut Request, total_bytes: &Arc<AtomicUsize>) -> Self {
         let head = request.with_body(Body::empty());
         let messages = if let Some(message) = request.body.as_one() {
             Messages::One(message.clone())
@@ -43,19 +43,19 @@ impl Kept {
     }
 
     /// Returns the request without its messages.
-    pub(crate) const fn head(&self) -> &Request {
+    pub(super) const fn head(&self) -> &Request {
         &self.head
     }
 
     /// Stops keeping messages, because the call was answered.
-    pub(crate) fn stop(self) {
+    pub(super) fn stop(self) {
         if let Messages::Stream(buffer) = self.messages {
             buffer.release();
         }
     }
 
     /// Returns the request again if all its messages are still available. The first attempt can no longer read messages from then on.
-    pub(crate) fn again(self) -> Option<Request> {
+    pub(super) fn again(self) -> Option<Request> {
         let mut request = self.head;
         request.body = match self.messages {
             Messages::None => Body::empty(),

@@ -15,6 +15,7 @@ mod peer;
 mod recall;
 mod replay;
 mod request;
+mod resend;
 mod response;
 mod shutdown;
 mod standing;
@@ -24,14 +25,15 @@ pub use certificate::Certificate;
 pub use context::Context;
 #[doc(hidden)]
 pub use context::IsContext;
-pub(crate) use delivery::{Deliveries, Delivery, Detached};
+#[cfg(test)]
+pub(crate) use delivery::MAX_ONEWAY_IN_FLIGHT;
+pub(crate) use delivery::{Deliveries, Delivery};
 pub use error::CallError;
 #[doc(hidden)]
 pub use error::{Fallible, fails_with};
 pub(crate) use execution::Executions;
 pub(crate) use expiry::{Expiry, Side};
 pub(crate) use extensions::Extensions;
-pub(crate) use kept::Kept;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
@@ -46,6 +48,7 @@ pub use peer::Peer;
 pub(crate) use recall::{Recall, unless_recalled};
 pub use replay::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
 pub use request::{Method, Request};
+pub(crate) use resend::{Policy, send};
 pub use response::Response;
 pub(crate) use shutdown::Shutdown;
 pub use standing::Standing;

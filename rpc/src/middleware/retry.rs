@@ -1,16 +1,16 @@
 //! [`Retry`]: sends failed calls again where that is safe.
 
-use std::{sync::Arc, time::Duration};
-
-use tokio::time::{Instant, sleep};
+use std::{
+    sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
+};
 
 use super::layer::as_inner;
 use crate::{
     backoff::Backoff,
-    call::{Body, Recall, Request, Response, unless_recalled},
+    call::{Policy, Recall, Request, Response, send},
     code::Code,
     dispatch::{Dispatch, Layer},
-    retry::{Pushback, is_in_time},
     status::{Result, Status},
 };
 
@@ -63,28 +63,6 @@ impl Retry {
         self.codes |= bit(code);
         self
     }
-
-    /// Returns the delay before the next attempt, or `None` if the call must not be sent again.
-    fn next_delay(
-        &self,
-        attempt: u32,
-        idempotent: bool,
-        deadline: Option<Instant>,
-        status: &Status,
-    ) -> Option<Duration> {
-        let is_safe = idempotent || !status.was_accepted();
-        let again = is_safe
-            && attempt < self.max_attempts
-            && self.codes & bit(status.code()) != 0
-            // A wrong codec can be corrected only by the client that encoded the call.
-            && !status.is_wrong_codec();
-        let delay = match Pushback::of(status) {
-            None => self.backoff.jittered(attempt),
-            Some(Pushback::After(delay)) => delay,
-            Some(Pushback::Never) => return None,
-        };
-        (again && is_in_time(deadline, delay)).then_some(delay)
-    }
 }
 
 impl Default for Retry {
@@ -101,6 +79,7 @@ impl Layer for Retry {
             inner,
             retry: *self,
             recall: Arc::default(),
+            kept_bytes: Arc::default(),
         }
     }
 }
@@ -112,79 +91,46 @@ pub struct Retried<D> {
     retry: Retry,
     /// Tells a pool below this layer that calls are retried here. It is never used to withdraw a call.
     recall: Arc<Recall>,
+    kept_bytes: Arc<AtomicUsize>,
 }
 
 impl<D: Dispatch> Dispatch for Retried<D> {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        if request.body.as_one().is_some() {
-            request
-                .recall
-                .get_or_insert_with(|| Arc::clone(&self.recall));
-        }
-        let Some(template) = RequestTemplate::of(&request) else {
-            let check = request.executions.watch();
-            return self.inner.dispatch(request).await.map_err(check);
+        let mut attempts = Attempts {
+            layer: self,
+            made: 0,
         };
-        let idempotent = request
-            .method
-            .descriptor()
-            .is_some_and(|method| method.idempotent);
-        let deadline = request.deadline;
-        let mut was_accepted = false;
-        for attempt in 1.. {
-            let check = request.executions.watch();
-            let status = match self.inner.dispatch(request).await {
-                Ok(response) => return Ok(response),
-                // A refusal says nothing about the earlier attempts.
-                Err(status) if was_accepted => status.with_accepted(),
-                Err(status) => check(status),
-            };
-            was_accepted = status.was_accepted();
-            let Some(delay) = self
-                .retry
-                .next_delay(attempt, idempotent, deadline, &status)
-            else {
-                return Err(status);
-            };
-            request = template.request(attempt);
-            let path = request.method.path();
-            tracing::debug!(path, %status, attempt, ?delay, "the call is sent again");
-            let wait = async {
-                sleep(delay).await;
-                Ok(())
-            };
-            match unless_recalled(request.recall.as_ref(), wait).await {
-                // The withdrawal status says that no handler saw the call. This is wrong if an earlier attempt was accepted, so the status
-                // of that attempt is returned.
-                Err(_) if status.was_accepted() => return Err(status),
-                waited => waited?,
-            }
+        if request.body.as_one().is_none() {
+            return attempts.attempt(request).await;
         }
-        unreachable!("the attempts are counted up to a maximum")
+        request
+            .recall
+            .get_or_insert_with(|| Arc::clone(&self.recall));
+        send(attempts, &self.kept_bytes, request).await
     }
 
     as_inner!();
 }
 
-/// Template for further attempts: the request without its body, and its single message.
-struct RequestTemplate {
-    request: Request,
-    message: bytes::Bytes,
+struct Attempts<'a, D> {
+    layer: &'a Retried<D>,
+    made: u32,
 }
 
-impl RequestTemplate {
-    fn of(request: &Request) -> Option<Self> {
-        let message = request.body.as_one()?.clone();
-        Some(Self {
-            request: request.with_body(Body::empty()),
-            message,
-        })
+impl<D: Dispatch> Policy for Attempts<'_, D> {
+    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
+        if self.made > 0 {
+            request.metadata.set_previous_attempts(self.made);
+        }
+        self.made += 1;
+        let check = request.executions.watch();
+        self.layer.inner.dispatch(request).await.map_err(check)
     }
 
-    fn request(&self, attempts_before: u32) -> Request {
-        let mut request = self.request.with_body(Body::one(self.message.clone()));
-        request.metadata.set_previous_attempts(attempts_before);
-        request
+    async fn failed(&mut self, status: &Status) -> Option<Duration> {
+        let retry = &self.layer.retry;
+        (self.made < retry.max_attempts && retry.codes & bit(status.code()) != 0)
+            .then(|| retry.backoff.jittered(self.made))
     }
 }
 

@@ -3,19 +3,22 @@
 use std::{
     collections::HashMap,
     fmt,
+    future::ready,
     panic::{RefUnwindSafe, UnwindSafe},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
+
 use super::{
     config::PoolConfig,
     entry::Entry,
-    resend::send,
+    resend::Attempts,
     target::{HasWaiter, Target},
 };
 use crate::{
-    call::{Codec, Deliveries, Method, Request, Response},
+    call::{Codec, Deliveries, Method, Request, Response, send},
     dispatch::{BoxFuture, Connect, Dispatch},
     method::ServiceDescriptor,
     status::{Result, Status},
@@ -272,7 +275,11 @@ impl<C: Connect> PooledChannel<C> {
 
 impl<C: Connect> Dispatch for PooledChannel<C> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        send(&self.target, &self.deliveries, self.retries, request)
+        if let Err(status) = self.deliveries.admit(&request) {
+            return ready(Err(status)).left_future();
+        }
+        let attempts = Attempts::new(&self.target, self.retries, &request);
+        send(attempts, &self.target.kept_bytes, request).right_future()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -1,4 +1,4 @@
-//! [`send`]: makes a call on a connection of the pool, and sends it again where that is safe.
+//! [`Attempts`]: makes a call on the connections of a pool, and decides when to send it again.
 
 use std::{
     pin::Pin,
@@ -8,19 +8,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
 
 use super::{entry::Lease, target::Target};
 use crate::{
     backoff::Backoff,
-    call::{
-        Batch, Body, BodyStream, Deliveries, Kept, Method, Recall, Request, Response,
-        unless_recalled,
-    },
+    call::{Batch, Body, BodyStream, Policy, Request, Response},
     code::Code,
     dispatch::{Connect, Dispatch},
     metadata::Metadata,
-    retry::{Pushback, is_in_time},
     status::{Result, Status},
 };
 
@@ -47,202 +42,97 @@ const REFUSED_AFTER: Backoff = Backoff {
 /// connection.
 const MAX_RESENDS: u32 = 1000;
 
-/// Makes a call on a connection of `target`, and sends the call again where that is safe.
-pub(super) async fn send<C: Connect>(
-    target: &Arc<Target<C>>,
-    deliveries: &Arc<Deliveries>,
-    retries: bool,
-    mut request: Request,
-) -> Result<Response> {
-    deliveries.admit(&request)?;
-    let mut lease = target
-        .connection(&request.method, request.deadline, request.recall.as_ref())
-        .await?;
-    let kept = Kept::of(&mut request, &target.kept_bytes);
-    match lease.connection.dispatch(request).await {
-        Ok(response) => {
-            kept.stop();
-            Ok(answered(target, lease, response))
-        }
-        // Boxed to keep the future of successful calls small.
-        Err(status) => {
-            let head = kept.head();
-            let method = head.method.descriptor();
-            let call = FailedCall {
-                target,
-                method: head.method.clone(),
-                deadline: head.deadline,
-                recall: head.recall.clone(),
-                // A layer above that can withdraw the call also retries it.
-                is_retried: retries
-                    && head.recall.is_none()
-                    && method.is_some_and(|method| method.idempotent),
-                attempts: 1,
-                refusals: 0,
-                resends: 0,
-                was_accepted: false,
-            };
-            if !is_retryable(&status) {
-                lease.answered();
-            }
-            Box::pin(call.resend(kept, lease, status)).await
-        }
-    }
-}
-
-fn answered<C: Connect>(
-    target: &Target<C>,
-    mut lease: Lease<C>,
-    mut response: Response,
-) -> Response {
-    lease.answered();
-    target.throttle.succeeded();
-    if response.body.is_stream() {
-        response.body = Body::stream(Responses {
-            body: response.body,
-            _lease: lease,
-        });
-    }
-    response
-}
-
-/// Returns whether a call with this status may be sent again. All other codes are answers of the server.
-fn is_retryable(status: &Status) -> bool {
-    status.code() == Code::Unavailable
-}
-
-/// A failed call and its previous attempts.
-struct FailedCall<'a, C: Connect> {
+/// The attempts of one call.
+pub(super) struct Attempts<'a, C: Connect> {
     target: &'a Arc<Target<C>>,
-    method: Method,
-    deadline: Option<Instant>,
-    recall: Option<Arc<Recall>>,
+    /// Connection of the attempt that has failed. `None` if no connection could be opened.
+    lease: Option<Lease<C>>,
     /// Whether the call is retried if a handler may have seen it.
     is_retried: bool,
-    /// Number of attempts that a handler may have seen, including the current one.
-    attempts: u32,
+    max_refusals: u32,
+    /// Number of failed attempts that a handler may have seen.
+    retries: u32,
     refusals: u32,
     resends: u32,
-    /// Whether a handler may have seen an earlier attempt.
-    was_accepted: bool,
 }
 
-impl<C: Connect> FailedCall<'_, C> {
-    /// Sends the call again for as long as that is safe.
-    async fn resend(
-        mut self,
-        mut kept: Kept,
-        mut lease: Lease<C>,
-        mut status: Status,
-    ) -> Result<Response> {
-        loop {
-            status = status.of_this_call();
-            let Some(delay) = self.next_delay(&lease, &status).await else {
-                return Err(self.end(status));
-            };
-            drop(lease);
-            self.was_accepted |= status.was_accepted();
-            let Some(mut request) = kept.again() else {
-                return Err(self.end(status));
-            };
-            if self.attempts > 1 {
-                request.metadata.set_previous_attempts(self.attempts - 1);
-            }
-            if !delay.is_zero() {
-                let wait = async {
-                    sleep(delay).await;
-                    Ok(())
-                };
-                unless_recalled(self.recall.as_ref(), wait)
-                    .await
-                    .map_err(|recalled| self.end(recalled))?;
-            }
-            tracing::debug!(path = self.method.path(), %status, attempt = self.attempts, "the call is sent again");
-            let connection =
-                self.target
-                    .connection(&self.method, self.deadline, self.recall.as_ref());
-            lease = connection.await.map_err(|status| self.end(status))?;
-            kept = Kept::of(&mut request, &self.target.kept_bytes);
-            status = match lease.connection.dispatch(request).await {
-                Ok(response) => {
-                    kept.stop();
-                    return Ok(answered(self.target, lease, response));
+impl<'a, C: Connect> Attempts<'a, C> {
+    pub(super) const fn new(target: &'a Arc<Target<C>>, retries: bool, request: &Request) -> Self {
+        // A layer above that can recall the call also retries it, and may have a better alternative
+        // than waiting.
+        let is_outermost = request.recall.is_none();
+        Self {
+            target,
+            lease: None,
+            is_retried: retries && is_outermost,
+            max_refusals: if is_outermost { MAX_REFUSALS } else { 1 },
+            retries: 0,
+            refusals: 0,
+            resends: 0,
+        }
+    }
+}
+
+impl<C: Connect> Policy for Attempts<'_, C> {
+    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
+        let target = self.target;
+        if self.retries > 0 {
+            request.metadata.set_previous_attempts(self.retries);
+        }
+        let mut lease = target
+            .connection(&request.method, request.deadline, request.recall.as_ref())
+            .await?;
+        match lease.connection.dispatch(request).await {
+            Ok(mut response) => {
+                lease.answered();
+                target.throttle.succeeded();
+                if response.body.is_stream() {
+                    response.body = Body::stream(Responses {
+                        body: response.body,
+                        _lease: lease,
+                    });
                 }
-                Err(status) => status,
-            };
+                Ok(response)
+            }
+            Err(status) => {
+                self.lease = Some(lease);
+                Err(status)
+            }
         }
     }
 
-    /// Returns the delay before the next attempt, or `None` if the call must not be sent again.
-    async fn next_delay(&mut self, lease: &Lease<C>, status: &Status) -> Option<Duration> {
-        // A wrong codec can be corrected only by the client that encoded the call.
-        if !is_retryable(status) || status.is_wrong_codec() {
+    async fn failed(&mut self, status: &Status) -> Option<Duration> {
+        let (mut lease, throttle) = (self.lease.take()?, &self.target.throttle);
+        // All other codes are answers of the server.
+        if status.code() != Code::Unavailable {
+            lease.answered();
             return None;
         }
-        let delay = if status.was_accepted() {
-            self.retry_after(lease, status).await?
-        } else if self.resends < MAX_RESENDS && lease.is_over(Duration::ZERO).await {
+        if status.is_wrong_codec() {
+            return None;
+        }
+        let is_over = lease.is_over(Duration::ZERO).await;
+        if status.was_accepted() {
+            // All calls on a lost connection count as one failure.
+            if !is_over || lease.is_first_lost() {
+                throttle.failed();
+            }
+            self.retries += 1;
+            return (self.is_retried && self.retries < MAX_ATTEMPTS && throttle.allows())
+                .then(|| RETRY_AFTER.jittered(self.retries));
+        }
+        if is_over && self.resends < MAX_RESENDS {
             self.resends += 1;
-            Duration::ZERO
-        } else {
-            self.refused_after(lease, status).await?
-        };
-        let is_wanted_back = self
-            .recall
-            .as_ref()
-            .is_some_and(|recall| recall.is_wanted());
-        (is_in_time(self.deadline, delay) && !is_wanted_back).then_some(delay)
-    }
-
-    /// Returns the delay before the retry of a call that a handler may have seen.
-    async fn retry_after(&mut self, lease: &Lease<C>, status: &Status) -> Option<Duration> {
-        let Target { throttle, .. } = &**self.target;
-        // All calls on a lost connection count as one failure.
-        if !lease.is_over(Duration::ZERO).await || lease.is_first_lost() {
-            throttle.failed();
+            return Some(Duration::ZERO);
         }
-        let pushback = Pushback::of(status);
-        if !self.is_retried
-            || self.attempts >= MAX_ATTEMPTS
-            || pushback == Some(Pushback::Never)
-            || !throttle.allows()
-        {
-            return None;
-        }
-        let delay = match pushback {
-            Some(Pushback::After(delay)) => delay,
-            _ => RETRY_AFTER.jittered(self.attempts),
-        };
-        self.attempts += 1;
-        Some(delay)
-    }
-
-    /// Returns the delay before a call is sent again that the server refused on an open connection.
-    async fn refused_after(&mut self, lease: &Lease<C>, status: &Status) -> Option<Duration> {
-        // A layer above that can withdraw the call may have a better alternative than waiting.
-        let most = if self.recall.is_some() {
-            1
-        } else {
-            MAX_REFUSALS
-        };
-        // Metadata of a refusal contains information for the caller, such as the transport that serves the service.
-        if self.refusals >= most || !status.metadata().is_empty() {
+        // Metadata of a refusal is meant for the caller, such as the transport of the service.
+        if self.refusals >= self.max_refusals || !status.metadata().is_empty() {
             return None;
         }
         self.refusals += 1;
-        let delay = REFUSED_AFTER.jittered(self.refusals);
-        // Waits for the delay, or until the connection ends. The call can then be sent immediately on a new connection.
-        lease.is_over(delay).await;
+        // If the connection ends meanwhile, the call can be sent at once on a new connection.
+        lease.is_over(REFUSED_AFTER.jittered(self.refusals)).await;
         Some(Duration::ZERO)
-    }
-
-    /// Returns the status of the whole call.
-    fn end(&self, status: Status) -> Status {
-        if self.was_accepted {
-            status.with_accepted()
-        } else {
-            status
-        }
     }
 }
 
@@ -276,7 +166,7 @@ mod tests {
     };
 
     use futures_util::future::join_all;
-    use tokio::sync::watch;
+    use tokio::{sync::watch, time::Instant};
 
     use super::*;
     use crate::{

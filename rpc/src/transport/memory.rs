@@ -10,10 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use tokio::{runtime::Handle, task::yield_now};
 
-use super::oneway::Oneway;
 use crate::{
-    call::{Body, BodyStream, Codec, Peer, Request, Response},
+    call::{Body, BodyStream, Codec, Deliveries, Delivery, Peer, Request, Response},
     dispatch::{BoxFuture, Dispatch},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -31,7 +31,7 @@ use crate::{
 pub struct Memory<D> {
     inner: Arc<D>,
     codec: Codec,
-    oneway: Oneway,
+    oneway: Arc<Deliveries>,
 }
 
 impl<D: Dispatch> Memory<D> {
@@ -40,7 +40,7 @@ impl<D: Dispatch> Memory<D> {
         Self {
             inner: Arc::new(inner),
             codec: Codec::Postcard,
-            oneway: Oneway::default(),
+            oneway: Arc::default(),
         }
     }
 
@@ -82,8 +82,14 @@ impl<D: Dispatch> Memory<D> {
     /// Runs a one-way call in a task of its own, or in the task of the caller if there is no runtime.
     async fn dispatch_oneway(&self, request: Request) -> Result<Response> {
         let inner = Arc::clone(&self.inner);
-        let call = |request| async move { inner.dispatch(request).await };
-        self.oneway.run(request, call).await
+        let call = |mut request: Request| async move {
+            request.peer = Peer::Memory;
+            Delivery::queued(&request, Handle::try_current().ok());
+            // The caller leaves the call to a task before the handler begins.
+            yield_now().await;
+            inner.dispatch(request).await
+        };
+        self.oneway.carry(request, call).await
     }
 }
 
@@ -93,10 +99,11 @@ impl<D: Dispatch> Dispatch for Memory<D> {
     }
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
-        request.peer = Peer::Memory;
         if request.is_oneway() {
-            Box::pin(self.dispatch_oneway(request))
-        } else if request.body.is_stream() || may_be_answered_by_stream(&request) {
+            return Box::pin(self.dispatch_oneway(request));
+        }
+        request.peer = Peer::Memory;
+        if request.body.is_stream() || may_be_answered_by_stream(&request) {
             Box::pin(self.dispatch_stream(request))
         } else {
             self.inner.dispatch_boxed(request)
@@ -125,7 +132,7 @@ impl<D> Clone for Memory<D> {
         Self {
             inner: Arc::clone(&self.inner),
             codec: self.codec,
-            oneway: self.oneway.clone(),
+            oneway: Arc::clone(&self.oneway),
         }
     }
 }

@@ -5,7 +5,6 @@ pub mod grpc;
 #[cfg(feature = "iroh")]
 pub mod iroh;
 mod memory;
-mod oneway;
 #[cfg(test)]
 mod tests;
 

@@ -13,9 +13,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     memory::{Memory, cancellable},
-    oneway::MAX_ONEWAY_IN_FLIGHT,
 };
-use crate::{
+use crate::{call::MAX_ONEWAY_IN_FLIGHT,
     CallOptions, Channel, Code, Dispatch, Priority, ResponseMetadata, Result, Status, Streaming,
     call::{Body, BodyStream, Codec, Request, Response},
     client::Client,
@@ -444,7 +443,7 @@ async fn oneway_calls_are_dropped_while_no_handler_ends() {
     assert!(crate::observe::oneway_dropped_total() >= before + 3);
     let status = client.flush().await.unwrap_err();
     assert!(
-        status.message().starts_with("1027 one-way calls failed"),
+        status.message().starts_with("4099 one-way calls failed"),
         "{status}"
     );
     client.oneway(method(NOTE), Text::from("again")).await;

@@ -18,12 +18,12 @@ use super::{
     connection::Connection,
     ids::Ids,
     lane::Lane,
-    permit::{OwnedPermit, Permit, limit_status},
+    permit::{Permit, limit_status},
     state::{LaneOutbox, State},
     stream,
 };
 use crate::{
-    call::{Body, Codec, Recall, Request, Response, unless_recalled},
+    call::{Body, Codec, Deliveries, Delivery, Recall, Request, Response, unless_recalled},
     dispatch::{BoxFuture, Dispatch},
     link::{
         io::Link,
@@ -101,8 +101,7 @@ impl<L: Link> Future for Call<'_, L> {
         loop {
             match &mut this.phase {
                 Phase::Ready => match this.send(cx) {
-                    Ok(None) => {}
-                    Ok(Some(response)) => return Poll::Ready(Ok(response)),
+                    Ok(()) => {}
                     Err(status) => {
                         this.request = None;
                         return Poll::Ready(Err(status));
@@ -154,10 +153,13 @@ impl<L: Link> Future for Call<'_, L> {
 
 impl<'a, L: Link> Call<'a, L> {
     /// Sends the request, or changes to the phase that the call must wait in first.
-    ///
-    /// Returns a response only for a one-way call, which is complete when it is queued.
-    fn send(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>> {
+    fn send(&mut self, cx: &mut Context<'_>) -> Result<()> {
         let state = self.connection.state();
+        let has_no_client = |it: &mut Request| it.is_oneway() && Delivery::is_missing(it);
+        if let Some(request) = self.request.take_if(has_no_client) {
+            self.phase = Phase::OnStream(without_client(self.connection.clone(), request));
+            return Ok(());
+        }
         let Some(request) = &self.request else {
             return Err(Status::internal("a call was polled after its end"));
         };
@@ -172,7 +174,7 @@ impl<'a, L: Link> Call<'a, L> {
                 self.phase = blocked(&request.recall, async {
                     state.wait_for_hello().await.map(|()| None)
                 });
-                return Ok(None);
+                return Ok(());
             };
             if !services.has(method.service()) {
                 return Err(Status::wrong_codec(method.path));
@@ -191,7 +193,7 @@ impl<'a, L: Link> Call<'a, L> {
                         .unwrap_or_else(|| Err(limit_status(state, &method)))
                         .map(Some)
                 });
-                return Ok(None);
+                return Ok(());
             }
         }
         if is_small {
@@ -202,15 +204,15 @@ impl<'a, L: Link> Call<'a, L> {
                 let call = stream::call(self.connection.clone(), request, permit);
                 self.phase = Phase::OnStream(Box::pin(call));
             }
-            Ok(None)
+            Ok(())
         }
     }
 
     /// Queues the request on a lane. A call that is alone on its lane also writes it; see [`SharedPump`](crate::link::lane::SharedPump).
-    fn send_on_lane(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>> {
+    fn send_on_lane(&mut self, cx: &mut Context<'_>) -> Result<()> {
         let state = self.connection.state();
         let Some(request) = &self.request else {
-            return Ok(None);
+            return Ok(());
         };
         let (codec, is_oneway) = (request.codec, request.is_oneway());
         let lane = self.connection.lane(request.priority);
@@ -230,20 +232,6 @@ impl<'a, L: Link> Call<'a, L> {
             Ok((wake, (id, is_alone)))
         });
         match queued {
-            Ok((id, _)) if is_oneway => {
-                let call = LaneCall {
-                    listens: false,
-                    lane: Cow::Owned(lane.into_owned()),
-                    id,
-                    is_open: true,
-                    is_new: false,
-                };
-                let permit = self.permit.take().map(Permit::into_owned);
-                let answer = answer_of(self.connection.clone(), call, codec, permit);
-                let response = self.connection.detach(request, answer);
-                self.request = None;
-                return Ok(Some(response));
-            }
             Ok((id, is_alone)) => {
                 let mut call = LaneCall {
                     listens: false,
@@ -252,7 +240,11 @@ impl<'a, L: Link> Call<'a, L> {
                     is_open: true,
                     is_new: true,
                 };
-                call.listens = is_alone && call.lane.write_alone(cx);
+                if is_oneway {
+                    self.connection.queued(request);
+                } else {
+                    call.listens = is_alone && call.lane.write_alone(cx);
+                }
                 self.phase = Phase::OnLane(call, codec);
                 // Frees the memory of the request while the call waits.
                 self.request = None;
@@ -266,24 +258,18 @@ impl<'a, L: Link> Call<'a, L> {
             // The next iteration of `poll` uses another lane, or finds that the connection is closed.
             Err(NotQueued::Closed) => {}
         }
-        Ok(None)
+        Ok(())
     }
 }
 
-/// Waits for the answer to a one-way call that is queued on a lane.
-async fn answer_of<L: Link>(
+/// Makes a one-way call that no client has begun. The permits of the connection limit such calls.
+#[cold]
+fn without_client<L: Link>(
     connection: Connection<L>,
-    call: LaneCall<'static, L>,
-    codec: Codec,
-    _permit: Option<OwnedPermit<L>>,
-) -> Result<Response> {
-    Call {
-        connection: &connection,
-        request: None,
-        phase: Phase::OnLane(call, codec),
-        permit: None,
-    }
-    .await
+    request: Request,
+) -> BoxFuture<'static, Result<Response>> {
+    let call = |request| async move { connection.dispatch(request).await };
+    Box::pin(async { Deliveries::default().carry(request, call).await })
 }
 
 /// Call in the table of a lane that waits for its answer. Dropping it before the answer arrives cancels the call.

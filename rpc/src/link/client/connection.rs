@@ -10,7 +10,7 @@ use super::{
     state::{ReadingTask, State},
 };
 use crate::{
-    call::{Body, Detached, Request, Response},
+    call::{Delivery, Request},
     link::io::{CloseCode, Link},
     method::Priority,
     status::{Result, Status},
@@ -144,20 +144,12 @@ impl<L: Link> Connection<L> {
         &self.0.state
     }
 
-    /// Completes a one-way call in a task, and returns the response for its caller.
+    /// Lets the caller of a one-way call continue.
     ///
     /// The call is sent without the one-way flag. Only the answer tells whether the server has refused
     /// the call, and when the connection can be closed without aborting the handler.
-    pub(super) fn detach(
-        &self,
-        request: &Request,
-        call: impl Future<Output = Result<Response>> + Send + 'static,
-    ) -> Response {
-        self.0
-            .lanes
-            .runtime
-            .spawn(Detached::of(request).complete(call));
-        Response::new(Body::empty())
+    pub(super) fn queued(&self, request: &Request) {
+        Delivery::queued(request, Some(self.0.lanes.runtime.clone()));
     }
 
     /// Returns the lane for a call of this priority.

@@ -51,8 +51,8 @@ pub(super) async fn call<L: Link>(
             Ok(()) | Err(WriteError::Broken(Broken::Stream(_))) => {}
             Err(error) => return Err(write_status(&connection, error)),
         }
-        let answer = answer(connection.clone(), reader, codec, permit);
-        return Ok(connection.detach(&request, answer));
+        connection.queued(&request);
+        return answer(connection, reader, codec, permit).await;
     }
     let sender = RequestSender::spawn(writer, body);
     answer(connection, reader, codec, (permit, sender)).await

@@ -20,6 +20,7 @@ mod choice;
 mod clock;
 mod config;
 mod counts;
+mod failover;
 mod monitor;
 #[allow(
     unused,

@@ -28,7 +28,7 @@ use super::{
     streams::Streams,
 };
 use crate::{
-    call::{Method, Recall, Request, Response, unless_recalled},
+    call::{Deliveries, Delivery, Method, Recall, Request, Response, unless_recalled},
     dispatch::Dispatch,
     method::Priority,
     places::{Place, Places},
@@ -40,7 +40,6 @@ use crate::{
             WakeFilter, Windows, client_builder,
         },
     },
-    transport::oneway::Oneway,
 };
 
 /// An open connection to a gRPC server. Clones share the same connection.
@@ -66,7 +65,7 @@ struct Inner {
     /// Limits the calls in flight to the number that the server accepts at once. Calls wait here rather than in `h2`, which has no
     /// priorities.
     places: Arc<Places>,
-    oneway: Oneway,
+    oneway: Arc<Deliveries>,
     confirmed: Confirmed,
     local_addr: Option<SocketAddr>,
     /// Reason why the connection accepts no new calls; `None` while it accepts calls.
@@ -141,7 +140,7 @@ impl GrpcConnection {
             streams,
             handover,
             places,
-            oneway: Oneway::default(),
+            oneway: Arc::default(),
             confirmed: Confirmed::default(),
             local_addr,
             retired,
@@ -204,8 +203,12 @@ impl GrpcConnection {
 
     async fn call_oneway(&self, request: Request) -> Result<Response> {
         let this = self.clone();
-        let call = |request| async move { this.call(request).await };
-        self.0.oneway.run(request, call).await
+        let call = |request: Request| async move {
+            Delivery::queued(&request, tokio::runtime::Handle::try_current().ok());
+            let refused = request.executions.send();
+            this.call(request).await.inspect_err(refused)
+        };
+        self.0.oneway.carry(request, call).await
     }
 
     /// Waits until the server accepts another call on this connection.

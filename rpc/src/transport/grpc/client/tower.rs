@@ -19,7 +19,7 @@ use super::{
     confirm::Confirmed,
 };
 use crate::{
-    call::{Request, Response, unless_recalled},
+    call::{Deliveries, Delivery, Request, Response, unless_recalled},
     dispatch::Dispatch,
     status::{Result, Status},
     transport::grpc::http2::lock,
@@ -28,7 +28,6 @@ use crate::{
         encoding::Encoding,
         status::{self, Sent},
     },
-    transport::oneway::Oneway,
 };
 
 /// Calls gRPC servers over a tower service that carries HTTP/2, such as tonic's `Channel`. The service may use TLS and balance calls over
@@ -53,7 +52,7 @@ pub struct Grpc<S> {
     origin: Origin,
     /// Path and query of the origin, if it has any.
     prefix: Option<PathAndQuery>,
-    oneway: Oneway,
+    oneway: Arc<Deliveries>,
     confirmed: Confirmed,
 }
 
@@ -65,7 +64,7 @@ impl<S> Grpc<S> {
             options: Arc::default(),
             origin: Origin::default(),
             prefix: None,
-            oneway: Oneway::default(),
+            oneway: Arc::default(),
             confirmed: Confirmed::default(),
         }
     }
@@ -152,21 +151,28 @@ where
 {
     async fn dispatch(&self, request: Request) -> Result<Response> {
         let this = self.clone();
-        if request.is_oneway() {
-            return self.oneway.run(request, |request| this.call(request)).await;
-        }
-        let head = (request.method.clone(), request.metadata.clone());
-        let refused = request.executions.send();
-        let mut status = match this.call(request).await {
-            Ok(response) => return Ok(response),
-            Err(status) => status,
+        let call = |request: Request| async move {
+            if request.is_oneway() {
+                Delivery::queued(&request, tokio::runtime::Handle::try_current().ok());
+            }
+            let head = (request.method.clone(), request.metadata.clone());
+            let refused = request.executions.send();
+            let mut status = match this.clone().call(request).await {
+                Ok(response) => return Ok(response),
+                Err(status) => status,
+            };
+            if status.is_unconfirmed() {
+                let confirmed = this.confirmed.clone();
+                status = Box::pin(confirmed.check(status, head, |probe| this.call(probe))).await;
+            }
+            refused(&status);
+            Err(status)
         };
-        if status.is_unconfirmed() {
-            let probe = |probe| self.clone().call(probe);
-            status = Box::pin(self.confirmed.check(status, head, probe)).await;
+        if request.is_oneway() {
+            Box::pin(self.oneway.carry(request, call)).await
+        } else {
+            call(request).await
         }
-        refused(&status);
-        Err(status)
     }
 }
 

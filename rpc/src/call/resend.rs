@@ -1,0 +1,112 @@
+//! [`send`]: the one loop that sends failed calls again, for pools, `Retry` and `DualChannel`.
+//!
+//! The loop decides whether a call **may** be sent again:
+//! - The method is idempotent, or no handler has seen the call.
+//! - The server has not forbidden a retry, and the codec was not the cause. Only the client can
+//!   encode a call again.
+//! - All messages of the request are still available, and the deadline permits the delay.
+//!
+//! A [`Policy`] decides where each attempt goes, how long to wait, and when to give up.
+
+use std::{
+    sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
+};
+
+use tokio::time::sleep;
+
+use super::{Request, Response, kept::Kept, unless_recalled};
+use crate::{
+    retry::{Pushback, is_in_time},
+    status::{Result, Status},
+};
+
+/// The attempts of one call.
+pub(crate) trait Policy: Send {
+    /// Makes one attempt.
+    fn attempt(&mut self, request: Request) -> impl Future<Output = Result<Response>> + Send;
+
+    /// Learns of each failed attempt. Returns the delay before the next attempt, or `None` to give up.
+    fn failed(&mut self, status: &Status) -> impl Future<Output = Option<Duration>> + Send;
+
+    /// Returns the status of the whole call, from that of the last attempt.
+    fn give_up(&mut self, status: Status) -> Status {
+        status
+    }
+}
+
+/// Makes a call, and sends it again where that is safe. `kept_bytes` counts the messages that all
+/// calls of the channel keep for this purpose.
+pub(crate) async fn send(
+    mut policy: impl Policy,
+    kept_bytes: &Arc<AtomicUsize>,
+    mut request: Request,
+) -> Result<Response> {
+    let kept = Kept::of(&mut request, kept_bytes);
+    match policy.attempt(request).await {
+        Ok(response) => {
+            kept.stop();
+            Ok(response)
+        }
+        // Boxed to keep the future of successful calls small.
+        Err(status) => Box::pin(resend(policy, kept_bytes, kept, status)).await,
+    }
+}
+
+async fn resend(
+    mut policy: impl Policy,
+    kept_bytes: &Arc<AtomicUsize>,
+    mut kept: Kept,
+    mut status: Status,
+) -> Result<Response> {
+    let head = kept.head();
+    let (method, deadline, recall) = (head.method.clone(), head.deadline, head.recall.clone());
+    let is_idempotent = method.descriptor().is_some_and(|it| it.idempotent);
+    let mut was_accepted = false;
+    loop {
+        status = status.of_this_call();
+        was_accepted |= status.was_accepted();
+        let delay = match (policy.failed(&status).await, Pushback::of(&status)) {
+            (None, _) | (_, Some(Pushback::Never)) => break,
+            (_, Some(Pushback::After(delay))) | (Some(delay), None) => delay,
+        };
+        if (was_accepted && !is_idempotent)
+            || status.is_wrong_codec()
+            || !is_in_time(deadline, delay)
+        {
+            break;
+        }
+        let Some(mut request) = kept.again() else {
+            break;
+        };
+        let wait = async {
+            // Calls that need no delay also work without a timer.
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            Ok(())
+        };
+        if let Err(recalled) = unless_recalled(recall.as_ref(), wait).await {
+            if !was_accepted {
+                status = recalled;
+            }
+            break;
+        }
+        tracing::debug!(path = method.path(), %status, ?delay, "the call is sent again");
+        kept = Kept::of(&mut request, kept_bytes);
+        status = match policy.attempt(request).await {
+            Ok(response) => {
+                kept.stop();
+                return Ok(response);
+            }
+            Err(status) => status,
+        };
+    }
+    let status = policy.give_up(status);
+    // A refusal says nothing about the earlier attempts.
+    Err(if was_accepted {
+        status.with_accepted()
+    } else {
+        status
+    })
+}

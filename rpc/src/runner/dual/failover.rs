@@ -1,0 +1,179 @@
+//! [`Failover`]: sends a call over one side, and continues it over the other side.
+
+use std::{mem, sync::Arc, time::Duration};
+
+use futures_util::future::OptionFuture;
+
+use super::state::{ChannelState, Route};
+use crate::{
+    call::{Method, Policy, Request, Response},
+    code::Code,
+    dispatch::Dispatch,
+    runner::{
+        Transport,
+        gate::{carried_by, revision},
+    },
+    status::{Result, Status},
+};
+
+/// The attempts of one call.
+pub(super) struct Failover<'a, I: Dispatch, G: Dispatch> {
+    state: &'a ChannelState<I, G>,
+    /// Side and epoch of the current attempt.
+    route: Route,
+    method: Method,
+    attempts: u32,
+    /// Whether the call has left the first side because that side went silent.
+    was_silent: bool,
+    /// Side of the next attempt, and the status that has caused it.
+    next: Option<(Transport, Status)>,
+    /// Side and status of the attempt before the current one.
+    previous: Option<(Transport, Status)>,
+}
+
+impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
+    pub(super) const fn new(state: &'a ChannelState<I, G>, route: Route, method: Method) -> Self {
+        Self {
+            state,
+            route,
+            method,
+            attempts: 0,
+            was_silent: false,
+            next: None,
+            previous: None,
+        }
+    }
+
+    /// Returns the side of the second attempt.
+    fn after_first(&self, status: &Status) -> Option<Transport> {
+        let (state, side) = (self.state, self.route.first);
+        let other = side.other();
+        if self.was_silent {
+            return Some(other);
+        }
+        if let Some(to) = carried_by(status) {
+            return (to == other).then(|| self.follow(to));
+        }
+        self.report(status);
+        match (status.code(), status.was_accepted()) {
+            // The first side has at least answered.
+            (Code::Unavailable, true) if state.is_away(other) => Some(side),
+            (Code::Unavailable, _) => Some(other),
+            // The server has another version. The server on the other side may know the method.
+            (Code::Unimplemented, false) => state.is_up(other).then_some(other),
+            _ => None,
+        }
+    }
+
+    /// Returns the side of a further attempt. The service may move back while a redirected call is
+    /// on its way to the other side.
+    fn after_later(&self, (side, before): &(Transport, Status), status: &Status) -> Option<Transport> {
+        let Some(to) = carried_by(status) else {
+            self.report(status);
+            return None;
+        };
+        let has_moved = to == *side && revision(before).is_some_and(|it| revision(status) > Some(it));
+        (has_moved && self.attempts < MAX_ATTEMPTS).then(|| self.follow(to))
+    }
+
+    fn follow(&self, to: Transport) -> Transport {
+        self.state.redirected(&self.method, to);
+        to
+    }
+
+    /// Updates the state of the current side.
+    fn report(&self, status: &Status) {
+        let side = self.route.first;
+        match (status.code(), status.was_accepted()) {
+            (Code::Unavailable, true) => self.state.suspect(side),
+            (Code::Unavailable, false) => self.state.refused(side, status, self.route.epoch),
+            _ => {}
+        }
+    }
+}
+
+impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
+    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
+        let state = self.state;
+        self.attempts += 1;
+        if let Some((next, status)) = self.next.take() {
+            let left = mem::replace(&mut self.route.first, next);
+            state.counts[left.index()].moved();
+            (self.previous, self.route.epoch) = (Some((left, status)), state.epoch());
+        }
+        let (side, is_first) = (self.route.first, self.attempts == 1);
+        if is_first {
+            request.recall = Some(Arc::clone(&state.recall[side.index()]));
+        }
+        let may_leave = is_first && self.method.descriptor().is_some_and(|it| it.idempotent);
+        // Created before the call is sent, so that no notification is missed.
+        let given_up = may_leave.then(|| state.given_up[side.index()].notified());
+        let (is_oneway, check) = (request.is_oneway(), request.executions.watch());
+        let mut waiting = state.counts[side.index()].begin();
+        let result = tokio::select! {
+            biased;
+            result = state.send(side, request) => result.map_err(check),
+            Some(()) = OptionFuture::from(given_up) => {
+                self.was_silent = true;
+                return Err(Status::unavailable("it no longer answers"));
+            }
+        };
+        if is_sign_of_life(&result, is_oneway) {
+            waiting.answered();
+        }
+        if is_first && result.is_ok() && self.route.retries_preferred {
+            state.redirect_ended(&self.method, side);
+        }
+        result
+    }
+
+    async fn failed(&mut self, status: &Status) -> Option<Duration> {
+        let next = match &self.previous {
+            _ if status.is_wrong_codec() => None,
+            None => self.after_first(status),
+            Some(previous) => self.after_later(previous, status),
+        };
+        self.next = Some((next?, status.clone()));
+        Some(Duration::ZERO)
+    }
+
+    fn give_up(&mut self, status: Status) -> Status {
+        let (path, side) = (self.method.path(), self.route.first);
+        let is_answer = |it: &Status| it.code() != Code::Unavailable;
+        match self.previous.take() {
+            None if self.was_silent => Status::unavailable(format!(
+                "{path}: {side} no longer answers, and the request stream is too long to be sent \
+                 again over {}",
+                side.other()
+            )),
+            None => status,
+            Some((left, _)) if left == side || is_answer(&status) || status.is_wrong_codec() => status,
+            Some((_, before)) if is_answer(&before) => before,
+            Some((left, before)) => Status::unavailable(format!(
+                "{path} failed on both transports: over {left}: {}; over {side}: {}",
+                before.message(),
+                status.message()
+            ))
+            .with_source(status)
+            .with_not_accepted(),
+        }
+    }
+}
+
+/// Returns whether the result proves that the peer is alive. Some statuses may also originate on this side of the connection, and prove
+/// nothing.
+fn is_sign_of_life(result: &Result<Response>, is_oneway: bool) -> bool {
+    match result {
+        Ok(_) => !is_oneway,
+        Err(status) => {
+            status.was_accepted()
+                && !matches!(
+                    status.code(),
+                    Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled
+                )
+        }
+    }
+}
+
+/// Maximum number of attempts of a call whose service keeps moving.
+const MAX_ATTEMPTS: u32 = 8;
