@@ -1,4 +1,4 @@
-//! The other process of `process.rs`, `dual.rs`, `image/` and `vm/`: a server that prints its ticket, a client whose
+//! The other process of `iroh/`, `calls/`, `services/` and `vm/`: a server that prints its ticket, a client whose
 //! call hangs, a node with images, or a node that runs machines.
 //!
 //! A server that was started with a number of calls waits for a line on standard input. It then holds calls in their

@@ -1,4 +1,4 @@
-//! Tests of `#[message]` with both codecs.
+//! Tests of `#[message]` with both codecs, of the schemas that it prints, and of the fuzz corpora.
 
 #![allow(
     clippy::unwrap_used,
@@ -6,12 +6,14 @@
 )]
 
 mod budget;
+mod corpus;
 mod embedded;
 mod existing;
 mod golden;
 mod kinds;
 mod kitchen;
 mod properties;
+mod schema;
 
 /// Code that prost generates from the `.proto` file of `kitchen`. [`golden`] checks that the code is current.
 #[allow(

@@ -4,8 +4,6 @@
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
-mod stored;
-
 use std::{
     fs,
     io::{BufRead, BufReader, Lines},

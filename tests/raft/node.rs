@@ -1,4 +1,4 @@
-//! A node of the cluster in `cluster.rs`: `raft_node <FOLDER> <ID>`.
+//! A node of the cluster in `main.rs`: `raft_node <FOLDER> <ID>`.
 
 use std::{
     env,

@@ -4,7 +4,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use blixard_rpc::{Relay, Router, connect};
 use tower::ServiceExt as _;
 
-use crate::work::{Way, foreign, start};
+use super::work::{Way, foreign, start};
 
 #[tokio::test]
 async fn details_arrive_unchanged_behind_two_relays() {

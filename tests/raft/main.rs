@@ -19,8 +19,12 @@ mod fault;
 mod folders;
 mod grown;
 mod history;
+mod killed_store;
 mod linearizable;
 mod space;
+mod stored;
+mod tikv;
+mod transport;
 
 use std::{
     env, io,

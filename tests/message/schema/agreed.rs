@@ -2,7 +2,7 @@
 
 use blixard_tests::tools::root;
 
-/// `UPDATE_PROTO=1 cargo test -p blixard-tests --test schema agreed` accepts compatible changes.
+/// `UPDATE_PROTO=1 cargo test -p blixard-tests --test message agreed` accepts compatible changes.
 #[test]
 fn schemas_match_the_checked_in_files() {
     blixard_rpc_schema::check(

@@ -10,7 +10,7 @@ use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::image::{ImageFormat, ImageState, Images};
 use blixard_tests::folder::Folder;
 
-use crate::node::{MIB, Node, Process, content, finish, in_time, share};
+use super::node::{MIB, Node, Process, content, finish, in_time, share};
 
 /// Hashes of images, each with the name of its user.
 type Uses = Vec<(String, String)>;

@@ -13,7 +13,7 @@ use std::{
 use blixard_rpc::{Code, Result, Streaming, transport::iroh::SecretKey};
 use blixard_services::image::{GetResponse, ImageFormat, ImageState, Images, Provider};
 
-use crate::node::{MIB, Node, content, finish, hex, in_time, share};
+use super::node::{MIB, Node, content, finish, hex, in_time, share};
 
 /// Returns a provider that never answers.
 fn silent_provider() -> Provider {

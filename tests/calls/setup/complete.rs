@@ -7,7 +7,7 @@ use blixard_rpc::{Code, Relay, Result, Router, Status, Streaming, call::Sender, 
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 
-use crate::work::{Way, start};
+use super::work::{Way, start};
 
 /// An error type other than `Status`.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use blixard_rpc::{Code, Status};
 use blixard_services::image::{ImageFormat, Images, Provider};
 use blixard_tests::tools::installed;
 
-use crate::node::{MIB, Node, content, in_time, share};
+use super::node::{MIB, Node, content, in_time, share};
 
 async fn check_share(node: &Node, file: &str, format: ImageFormat, says: &str) {
     let shared = share(&node.images, "name", file, format, &[]);

@@ -21,7 +21,7 @@ use blixard_rpc::{
     transport::grpc::GrpcServer,
 };
 
-use crate::work::{SHAPES, Way, Work as _, WorkClient, Worker, call, foreign, over_tonic, start};
+use super::work::{SHAPES, Way, Work as _, WorkClient, Worker, call, foreign, over_tonic, start};
 
 /// A layer that often fails with a refusal after its call has succeeded.
 #[derive(Clone)]

@@ -83,7 +83,7 @@ const OFTEN: Duration = Duration::from_millis(10);
 #[tokio::test]
 async fn a_full_disk_does_not_serve_until_there_is_room() {
     const LIMITED: &str = "BLIXARD_NODE_LIMITED";
-    const NAME: &str = "a_full_disk_does_not_serve_until_there_is_room";
+    const NAME: &str = "node::a_full_disk_does_not_serve_until_there_is_room";
     if env::var_os(LIMITED).is_none() {
         let script = "trap '' XFSZ; ulimit -S -f 1; exec \"$@\"";
         let mut child = Command::new("sh");

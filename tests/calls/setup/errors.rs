@@ -9,7 +9,7 @@ use blixard_rpc::{
 };
 use blixard_tests::{folder::Folder, net::endpoint};
 
-use crate::on_loopback;
+use super::on_loopback;
 
 #[tokio::test]
 async fn unreachable_peers() {

@@ -28,7 +28,7 @@ use iroh_blobs::{
     store::mem::MemStore,
 };
 
-use crate::node::{MIB, Node, content, finish, hex, in_time, provider, share, until};
+use super::node::{MIB, Node, content, finish, hex, in_time, provider, share, until};
 
 fn access(roles: &[(&SecretKey, &str)]) -> Access {
     Access::new(peers(roles), Policy::new())

@@ -10,7 +10,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-use crate::{Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback};
+use super::{Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "the other tests run this program as a process"]
@@ -69,7 +69,7 @@ async fn a_program_that_closes_nothing_logs_no_error() {
 
 fn start(folder: &Folder, role: &str) -> Child {
     Command::new(env::current_exe().unwrap())
-        .args(["--exact", "process::program", "--ignored", "--quiet"])
+        .args(["--exact", "setup::process::program", "--ignored", "--quiet"])
         .env("SETUP_ROLE", role)
         .current_dir(folder.path())
         .stdout(Stdio::piped())

@@ -23,7 +23,7 @@ use iroh::{
     protocol::{AcceptError, ProtocolHandler, Router as Protocols},
 };
 
-use crate::node::{MIB, Node, Process, content, finish, in_time, provider, share, until};
+use super::node::{MIB, Node, Process, content, finish, in_time, provider, share, until};
 
 fn source<'a>(sources: &'a [Source], key: &str) -> &'a Source {
     sources.iter().find(|it| it.key == key).unwrap()

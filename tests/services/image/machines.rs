@@ -18,7 +18,7 @@ use blixard_services::{
 };
 use blixard_tests::tools::{installed, root};
 
-use crate::node::{MIB, Node, content, in_time};
+use super::node::{MIB, Node, content, in_time};
 
 /// The VM host and the image host of a node, which query each other.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use blixard_rpc::Code;
 use blixard_services::image::{ImageFormat, ImageState, Images, ShareEvent};
 use futures_util::StreamExt as _;
 
-use crate::node::{MIB, Node, content, in_time, share};
+use super::node::{MIB, Node, content, in_time, share};
 
 #[tokio::test]
 async fn a_shared_file_reaches_other_nodes_without_a_local_copy() {
@@ -212,7 +212,7 @@ async fn a_qcow2_file_keeps_its_format() {
     let got = b
         .images
         .get("disk".into(), hash, ImageFormat::Qcow2, vec![a.provider()]);
-    let (done, _) = in_time(async { crate::node::finish(got.await?).await })
+    let (done, _) = in_time(async { super::node::finish(got.await?).await })
         .await
         .unwrap();
     assert_eq!(done.image.format, ImageFormat::Qcow2);

@@ -13,7 +13,7 @@ use blixard_rpc::{
 };
 use bytes::Bytes;
 
-use crate::work::{Way, Work as _, WorkClient, Worker, call, start};
+use super::work::{Way, Work as _, WorkClient, Worker, call, start};
 
 /// Runs `main` like a program: nothing that it has started continues afterwards.
 async fn program(main: impl Future<Output = ()> + Send + 'static) {
@@ -104,7 +104,7 @@ async fn closing_refuses_new_calls_and_spares_those_in_flight() {
         let responses = WorkClient::new(first.clone()).both(requests).await.unwrap();
         soon(dual.close()).await.unwrap();
         for channel in [dual, first, second] {
-            for id in 0..crate::work::SHAPES {
+            for id in 0..super::work::SHAPES {
                 assert_eq!(
                     call(&channel, id).await.unwrap_err().code(),
                     Code::FailedPrecondition

@@ -6,7 +6,7 @@ use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::image::{ImageConfig, ImageHost, ImageState, Images};
 use blixard_tests::{folder::Folder, net::endpoint_of, tools::root};
 
-use crate::node::{Node, in_time};
+use super::node::{Node, in_time};
 
 /// Returns a file that a node of the first release has written.
 fn stored(name: &str) -> Vec<u8> {

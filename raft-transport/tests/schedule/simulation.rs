@@ -3,7 +3,7 @@
 //! The simulated network delays batches, interrupts streams, refuses connections, and loses or duplicates acknowledgements. Each class has
 //! its own delays. Time is simulated too.
 //!
-//! A failed test prints its seed. To repeat it: `BLIXARD_SEED=17 cargo test -p blixard-raft-transport --test simulation`.
+//! A failed test prints its seed. To repeat it: `BLIXARD_SEED=17 cargo test -p blixard-raft-transport --test schedule`.
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 

@@ -13,7 +13,7 @@ use blixard_rpc::{
 use blixard_tests::{folder::Folder, net::soon, secrets::Secrets};
 use iroh_relay::server::{RelayConfig, Server, ServerConfig};
 
-use crate::{Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback};
+use super::{Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback};
 
 #[tokio::test]
 async fn servers_see_the_key_of_their_caller() {

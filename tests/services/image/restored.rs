@@ -6,7 +6,7 @@ use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::image::{ImageConfig, ImageHost, ImageState, Images};
 use blixard_tests::{folder::Folder, net::endpoint_of};
 
-use crate::node::{MIB, Node, content, in_time};
+use super::node::{MIB, Node, content, in_time};
 
 /// Replaces a file by a new one with this content.
 fn replace(path: &Path, content: &[u8]) {

@@ -7,7 +7,7 @@ use blixard_rpc::{Code, Context, Streaming, middleware::Trace, serve, transport:
 use blixard_services::health::{Health as _, HealthCheckRequest, HealthClient, Reporter};
 use tokio::{task::JoinSet, time::sleep};
 
-use crate::work::{Way, Work as _, WorkClient, Worker, call};
+use super::work::{Way, Work as _, WorkClient, Worker, call};
 
 /// Longer than a test waits.
 const GRACE: Duration = Duration::from_secs(3600);

@@ -8,7 +8,7 @@ use std::{fs, panic, path::Path};
     missing_docs,
     reason = "the file is a separate crate beside the fuzz targets"
 )]
-#[path = "../fuzz/src/lib.rs"]
+#[path = "../../fuzz/src/lib.rs"]
 mod fuzz;
 
 #[test]

@@ -6,7 +6,7 @@ use blixard_rpc::transport::iroh::SecretKey;
 use blixard_services::image::{ImageFormat, ImageState, Images, SourceState};
 use blixard_tests::folder::Folder;
 
-use crate::node::{MIB, Node, Process, content, finish, in_time, until};
+use super::node::{MIB, Node, Process, content, finish, in_time, until};
 
 #[tokio::test]
 async fn received_content_is_not_fetched_again_after_a_kill() {
@@ -77,7 +77,7 @@ async fn an_interrupted_share_leaves_nothing_and_a_completed_share_stays() {
     fs::write(folder.path().join("images/big"), content(21, 96 * MIB)).unwrap();
     fs::write(folder.path().join("images/small"), content(22, MIB)).unwrap();
     let mut node = Process::begin(&folder, &key);
-    let small = crate::node::share(&node.images, "small", "small", ImageFormat::Raw, &[]);
+    let small = super::node::share(&node.images, "small", "small", ImageFormat::Raw, &[]);
     in_time(small).await.unwrap();
     let events = node
         .images

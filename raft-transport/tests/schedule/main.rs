@@ -1,0 +1,4 @@
+//! The queues and lanes that schedule messages, without a network.
+
+mod queue;
+mod simulation;

@@ -1,0 +1,13 @@
+//! Calls over any transport: conformance, `serve` and `connect`, middleware, health checks, and the
+//! move between gRPC and iroh.
+
+#![allow(clippy::unwrap_used, reason = "tests say where they fail")]
+
+mod chain;
+mod dual;
+mod health;
+mod injected;
+mod migration;
+mod misled;
+mod setup;
+mod transports;

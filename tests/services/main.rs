@@ -1,0 +1,8 @@
+//! The services of a node: access, images, health and status. The folder `vm` tests machines.
+
+#![allow(clippy::unwrap_used, reason = "tests say where they fail")]
+
+mod access;
+mod image;
+mod node;
+mod status;
