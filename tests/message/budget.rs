@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use blixard_rpc::{
@@ -16,6 +16,7 @@ use blixard_rpc::{
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
+use rustix::time::{ClockId, clock_gettime};
 
 use super::{CODECS, decode, encode, kitchen::Tree};
 
@@ -193,16 +194,22 @@ enum Expression {
     Unknown,
 }
 
-/// Checks that decoding fails quickly and with this status code.
+/// Checks that decoding fails after little work and with this status code.
 #[track_caller]
 fn refused<T: Message>(codec: Codec, bytes: impl Into<Bytes>, code: Code) {
     let bytes = bytes.into();
-    let start = Instant::now();
+    let before = work();
     let Err(status) = decode::<T>(codec, bytes) else {
         panic!("{codec:?} decodes");
     };
     assert_eq!(status.code(), code, "{codec:?}: {status}");
-    assert!(start.elapsed() < Duration::from_secs(5), "{codec:?}");
+    let took = work() - before;
+    assert!(took < Duration::from_secs(5), "{codec:?}: {took:?}");
+}
+
+/// Returns the processor time of this thread, which does not grow while other threads run.
+fn work() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }
 
 /// Runs the test on a stack of 2 MiB, like the worker threads of a runtime.
