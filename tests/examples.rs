@@ -98,7 +98,7 @@ fn expose() {
             "{output}"
         );
     } else {
-        eprintln!("skipped: there is no grpcio; `bash .ci/tools` installs it");
+        skipped("there is no grpcio; `bash .ci/tools` installs it");
     }
 }
 
@@ -138,6 +138,7 @@ fn vm() {
     let output = run(&mut example("vm"));
     let expected: &[&str] = if output.contains("install QEMU") {
         assert!(std::env::var_os("CI").is_none(), "{output}");
+        skipped("there is no qemu-system-x86_64; `CI=1 bash .ci/tools` installs it");
         &["there is no qemu-system-x86_64"]
     } else {
         &[
@@ -200,6 +201,13 @@ fn check(name: &str, expected: &[&str]) {
             "{name} did not print {line:?}, but:\n{output}"
         );
     }
+}
+
+/// Reports a skipped check. The test harness hides the output of `eprintln!` in tests that pass.
+#[cfg(any(feature = "grpc", feature = "vm"))]
+fn skipped(why: &str) {
+    use std::io::Write as _;
+    let _ = writeln!(std::io::stderr(), "skipped: {why}");
 }
 
 /// Runs a command that must succeed, and returns its standard output.

@@ -67,9 +67,7 @@ impl Bed {
     /// bottleneck.
     async fn new(bytes_per_second: u64, liveness: LivenessConfig) -> Option<Self> {
         let Some(server) = endpoint_v6().await else {
-            let skipped = "skipped: this machine has no IPv6 on loopback";
-            assert!(std::env::var_os("CI").is_none(), "{skipped}");
-            println!("{skipped}");
+            blixard_tests::tools::skip("this machine has no IPv6 on loopback");
             return None;
         };
         let router = Router::new().add(NodeServer::new(MyNode));

@@ -174,7 +174,7 @@ async fn a_peer_that_is_lost_directly_after_the_handshake_causes_no_panic() {
 
     let lose = async |cancelled: u32| {
         let Some(server) = net::endpoint_v6().await else {
-            return println!("skipped: the machine has no IPv6");
+            return blixard_tests::tools::skip("this machine has no IPv6 on loopback");
         };
         let relay = UdpRelay::before(server.bound_sockets()[0]).await.unwrap();
         relay.delay(Duration::from_millis(20));

@@ -2,7 +2,6 @@
 
 use std::{
     env,
-    io::{self, Write as _},
     process::{Command, Stdio},
 };
 
@@ -40,10 +39,7 @@ pub(crate) fn enter(test: &str) -> bool {
         tried.is_ok_and(|output| output.status.success())
     };
     let Some(way) = ways.iter().find(is_possible) else {
-        let skipped = "skipped: this user may make no network namespaces";
-        assert!(env::var_os("CI").is_none(), "{skipped}");
-        // The test harness hides the output of `println!` in passing tests.
-        let _ = io::stderr().write_all(format!("{skipped}\n").as_bytes());
+        blixard_harness::tools::skip("this user may make no network namespaces");
         return false;
     };
     let status = unshare(way)

@@ -1,12 +1,13 @@
 //! Rolling restarts without a proxy.
 
-use std::{env, fs, net::SocketAddr, process::Command, thread::sleep, time::Duration};
+use std::{fs, net::SocketAddr, process::Command, thread::sleep, time::Duration};
 
 use crate::{
     clients::{Target, none_fails_during, with_hosts},
     folder::Folder,
     program::{Server, free_port, restart_each},
     rounds,
+    tools::skip,
 };
 
 #[test]
@@ -37,10 +38,7 @@ fn servers_restart_behind_a_name() {
     fs::write(&hosts, "127.0.0.1 greeter.test\n127.0.0.2 greeter.test\n").unwrap();
     let tried = with_hosts(&Command::new("true"), &hosts).status();
     if !tried.is_ok_and(|status| status.success()) {
-        let skipped =
-            "skipped: this user may make no mount namespace, in which names have other addresses";
-        assert!(env::var_os("CI").is_none(), "{skipped}");
-        eprintln!("{skipped}");
+        skip("this user may make no mount namespace, in which names have other addresses");
         return;
     }
     let port = free_port();

@@ -3,11 +3,13 @@
 
 use std::{
     env,
-    io::{self, Write as _},
+    io::Write as _,
     net::{Ipv4Addr, SocketAddr},
     path::Path,
     process::{Command, Stdio},
 };
+
+use blixard_tests::tools::skip;
 
 /// Runs the test with this name again in separate namespaces. Returns `true` in that second run. Otherwise returns
 /// `false`: the second run has passed, or it was skipped, which the function prints.
@@ -45,12 +47,9 @@ pub(crate) fn enter(test: &str) -> bool {
         }
     });
     let Some(way) = way else {
-        let skipped = format!(
-            "skipped: network namespaces with iproute2 and nftables are not available: {why}"
-        );
-        assert!(env::var_os("CI").is_none(), "{skipped}");
-        // The test harness captures what a passing test prints with `println!`.
-        let _ = io::stderr().write_all(format!("{skipped}\n").as_bytes());
+        skip(&format!(
+            "network namespaces with iproute2 and nftables are not available: {why}"
+        ));
         return false;
     };
     let status = tool("unshare")

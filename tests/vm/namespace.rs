@@ -1,13 +1,8 @@
 //! Runs a test in a mount namespace of its own, in which it can replace `/proc`, `/sys` and `/dev`.
 
-use std::{
-    env,
-    io::{self, Write as _},
-    process::Command,
-    thread,
-};
+use std::{env, process::Command, thread};
 
-use blixard_tests::tools::installed;
+use blixard_tests::tools::{installed, skip};
 use rustix::process::geteuid;
 
 use crate::node::QEMU;
@@ -33,10 +28,10 @@ pub(crate) fn enter() -> bool {
     let tried = unshare().arg("true").output().unwrap();
     if !tried.status.success() {
         let why = String::from_utf8_lossy(&tried.stderr);
-        let skipped = format!("skipped: mount namespaces are not available: {why}");
-        assert!(env::var_os("CI").is_none(), "{skipped}");
-        // The test harness hides the output of `println!` in tests that pass.
-        let _ = io::stderr().write_all(skipped.as_bytes());
+        skip(&format!(
+            "mount namespaces are not available: {}",
+            why.trim()
+        ));
         return false;
     }
     let thread = thread::current();

@@ -23,7 +23,9 @@ use super::{Cluster, patiently};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
     let Ok(released) = env::var("BLIXARD_RELEASED") else {
-        println!("skipped: BLIXARD_RELEASED does not name a released node; run `just upgrade`");
+        blixard_tests::tools::skip_even_in_ci(
+            "BLIXARD_RELEASED does not name a released node; run `just upgrade`",
+        );
         return;
     };
     if !installed("qemu-system-x86_64") {

@@ -30,7 +30,7 @@ async fn connect_from_another_address(server: &GrpcHandle) -> Option<TcpStream> 
     if let Err(error) = socket.bind(own) {
         let has_all = std::env::consts::OS == "linux";
         assert!(!has_all, "Linux accepts all loopback addresses: {error}");
-        println!("skipped: the system has one loopback address");
+        blixard_harness::tools::skip("the system has one loopback address");
         return None;
     }
     Some(socket.connect(server.local_addr().unwrap()).await.unwrap())

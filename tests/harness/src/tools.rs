@@ -22,7 +22,7 @@ pub fn find(variable: &str, path: &str) -> Option<PathBuf> {
     if installed.exists() {
         return Some(installed);
     }
-    skipped(&format!(
+    skip(&format!(
         "there is no {}; `bash .ci/tools` installs it, or name one in {variable}",
         installed.display()
     ));
@@ -40,18 +40,32 @@ pub fn installed(program: &str) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();
     let there = env::split_paths(&path).any(|folder| folder.join(program).is_file());
     if !there {
-        skipped(&format!(
+        skip(&format!(
             "there is no {program}; `CI=1 bash .ci/tools` installs it"
         ));
     }
     there
 }
 
-fn skipped(why: &str) {
-    let skipped = format!("skipped: {why}");
-    assert!(env::var_os("CI").is_none(), "{skipped}");
-    // The test harness hides the output of `println!` in tests that pass.
-    let _ = std::io::stderr().write_all(format!("{skipped}\n").as_bytes());
+/// Reports that a test is skipped because the machine lacks something that CI has.
+///
+/// # Panics
+/// Panics if the environment variable `CI` is set.
+pub fn skip(why: &str) {
+    assert!(env::var_os("CI").is_none(), "skipped: {why}");
+    skip_even_in_ci(why);
+}
+
+/// Reports on the standard error that a test is skipped.
+pub fn skip_even_in_ci(why: &str) {
+    // The test harness hides the output of `eprintln!` in tests that pass.
+    let _ = std::io::stderr().write_all(
+        format!(
+            "skipped: {why}
+"
+        )
+        .as_bytes(),
+    );
 }
 
 /// Returns the root folder of the workspace.

@@ -1,6 +1,6 @@
 //! Nodes that run the released program for a while.
 
-use std::{env, io::Write as _};
+use std::env;
 
 use blixard_raft_cluster::{
     api::{KvError, Node as _},
@@ -14,11 +14,9 @@ use crate::Cluster;
 pub(super) fn is_possible() -> bool {
     let is_known = env::var_os(RELEASED).is_some();
     if !is_known {
-        let skipped = format!(
-            "skipped: mixed versions, because {RELEASED} does not name a released node; `just raft` builds one\n"
-        );
-        // The test harness captures what a passing test prints with `println!`.
-        let _ = std::io::stderr().write_all(skipped.as_bytes());
+        blixard_tests::tools::skip_even_in_ci(&format!(
+            "mixed versions, because {RELEASED} does not name a released node; `just raft` builds one"
+        ));
     }
     is_known
 }

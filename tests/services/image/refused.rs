@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::symlink, process::Command};
 
 use blixard_rpc::{Code, Status};
 use blixard_services::image::{ImageFormat, Images, Provider};
-use blixard_tests::tools::installed;
+use blixard_tests::tools::{installed, skip_even_in_ci};
 
 use super::node::{MIB, Node, content, in_time, share};
 
@@ -122,7 +122,7 @@ async fn qcow2_files_of_qemu_are_recognized() {
         ("encrypted", "is encrypted"),
     ] {
         if file == "encrypted" && !encrypted {
-            eprintln!("skipped: this machine is too busy for qemu-img to encrypt");
+            skip_even_in_ci("this machine is too busy for qemu-img to encrypt");
             continue;
         }
         check_share(&node, file, ImageFormat::Qcow2, says).await;

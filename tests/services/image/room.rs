@@ -8,7 +8,7 @@ use std::{
 
 use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::image::{ImageFormat, ImageState, Images};
-use blixard_tests::folder::Folder;
+use blixard_tests::{folder::Folder, tools::skip_even_in_ci};
 
 use super::node::{MIB, Node, Process, content, finish, in_time, share};
 
@@ -183,7 +183,7 @@ impl Tmpfs {
         if mounted.is_ok_and(|it| it.status.success()) {
             return Some(Self(folder));
         }
-        eprintln!("skipped: only root can mount a file system with a fixed size");
+        skip_even_in_ci("only root can mount a file system with a fixed size");
         None
     }
 }
