@@ -25,16 +25,29 @@ use blixard_tests::{
     talk::{Talk, TalkClient},
 };
 use bytes::Bytes;
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{
+    sync::Notify,
+    task::{JoinHandle, JoinSet},
+    time::Instant,
+};
 
 #[iroh_service(package = "faults.v1")]
 trait Echo {
     async fn echo(&self, data: Bytes) -> Result<Bytes>;
     /// Answers after `millis` milliseconds.
     async fn slow(&self, millis: u64) -> Result<u64>;
+    /// Answers when the test opens the gate.
+    async fn hold(&self) -> Result<()>;
 }
 
-struct Same;
+#[derive(Default)]
+struct Same(Arc<Gate>);
+
+#[derive(Default)]
+struct Gate {
+    reached: Notify,
+    opened: Notify,
+}
 
 impl Echo for Same {
     async fn echo(&self, data: Bytes) -> Result<Bytes> {
@@ -44,10 +57,41 @@ impl Echo for Same {
         tokio::time::sleep(Duration::from_millis(millis)).await;
         Ok(millis)
     }
+    async fn hold(&self) -> Result<()> {
+        self.0.reached.notify_one();
+        self.0.opened.notified().await;
+        Ok(())
+    }
 }
 
 fn router() -> Router {
-    Router::new().add(EchoServer::new(Same))
+    Router::new().add(EchoServer::new(Same::default()))
+}
+
+/// A call whose handler runs until the test finishes it.
+struct InFlight {
+    gate: Arc<Gate>,
+    call: JoinHandle<Result<()>>,
+}
+
+impl InFlight {
+    /// Starts a server and a call. Returns when the handler runs.
+    async fn start() -> (ServerHandle, IrohConnection, Self) {
+        let gate = Arc::<Gate>::default();
+        let server = serve(Router::new().add(EchoServer::new(Same(Arc::clone(&gate))))).await;
+        let connection = dial(&server).await;
+        check_echo(&connection).await;
+        let client = EchoClient::new(connection.clone());
+        let call = tokio::spawn(async move { client.hold().await });
+        soon(gate.reached.notified()).await;
+        (server, connection, Self { gate, call })
+    }
+
+    /// Lets the handler answer, and checks that the answer arrives.
+    async fn finish(self) {
+        self.gate.opened.notify_one();
+        soon(self.call).await.unwrap().unwrap();
+    }
 }
 
 fn server_with(config: AcceptConfig) -> IrohServer {
@@ -128,26 +172,15 @@ async fn connections_of_one_peer_past_its_limit_are_refused_and_say_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shutdown_completes_calls_in_flight_and_refuses_new_ones() {
-    let server: ServerHandle = serve(router()).await;
-    let connection = dial(&server).await;
+    let (server, connection, in_flight) = InFlight::start().await;
     let client = EchoClient::new(connection.clone());
-    check_echo(&connection).await;
-    let slow = {
-        let client = client.clone();
-        tokio::spawn(async move { client.slow(1500).await })
-    };
-    tokio::time::sleep(Duration::from_millis(200)).await;
     let shutdown = tokio::spawn(server.shutdown(Duration::from_secs(20)));
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    soon(connection.retired()).await;
     let status = soon(client.echo(Bytes::new())).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status}");
     assert!(status.message().contains("shutting down"), "{status}");
     assert!(!status.was_accepted());
-    assert_eq!(
-        soon(slow).await.unwrap().unwrap(),
-        1500,
-        "the call was in flight"
-    );
+    in_flight.finish().await;
     soon(shutdown).await.unwrap();
     let status = soon(client.echo(Bytes::new())).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status}");
@@ -188,13 +221,10 @@ async fn calls_of_one_peer_are_limited_over_all_its_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_shuts_down_refuses_new_connections_at_once() {
-    let server = serve(router()).await;
+    let (server, connection, in_flight) = InFlight::start().await;
     let address = server.endpoint().addr();
-    let client = EchoClient::new(dial(&server).await);
-    let slow = tokio::spawn(async move { client.slow(2000).await });
-    tokio::time::sleep(Duration::from_millis(200)).await;
     let shutdown = tokio::spawn(server.shutdown(Duration::MAX));
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    soon(connection.retired()).await;
     let begin = Instant::now();
     let status = IrohConnector::new(endpoint().await)
         .dial(address)
@@ -206,27 +236,18 @@ async fn a_server_that_shuts_down_refuses_new_connections_at_once() {
         "{:?}",
         begin.elapsed()
     );
-    assert_eq!(
-        soon(slow).await.unwrap().unwrap(),
-        2000,
-        "the call was in flight"
-    );
+    in_flight.finish().await;
     soon(shutdown).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_is_drained_is_retired_before_it_is_closed() {
-    let server = serve(router()).await;
-    let connection = dial(&server).await;
-    check_echo(&connection).await;
-    let client = EchoClient::new(connection.clone());
-    let slow = tokio::spawn(async move { client.slow(1000).await });
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let (server, connection, in_flight) = InFlight::start().await;
     let shutdown = tokio::spawn(server.shutdown(Duration::from_secs(20)));
     let status = soon(connection.retired()).await;
     assert!(status.message().contains("shutting down"), "{status}");
     assert!(connection.close_status().is_none(), "a call is in flight");
-    assert_eq!(soon(slow).await.unwrap().unwrap(), 1000);
+    in_flight.finish().await;
     soon(shutdown).await.unwrap();
 }
 
@@ -244,13 +265,9 @@ async fn limits_at_the_ends_of_their_types_work() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shutdown_aborts_calls_that_exceed_the_grace_period() {
-    let server = serve(router()).await;
-    let connection = dial(&server).await;
-    let client = EchoClient::new(connection.clone());
-    let slow = tokio::spawn(async move { client.slow(60_000).await });
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let (server, _connection, in_flight) = InFlight::start().await;
     soon(server.shutdown(Duration::from_millis(300))).await;
-    let status = soon(slow).await.unwrap().unwrap_err();
+    let status = soon(in_flight.call).await.unwrap().unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status}");
     assert!(
         status.message().contains("the server shuts down"),
@@ -265,20 +282,25 @@ async fn a_flooding_client_does_not_starve_other_clients() {
     let honest = EchoClient::new(dial(&server).await);
     let greedy = EchoClient::new(dial(&server).await);
     let over = Arc::new(AtomicBool::new(false));
+    let flooded = Arc::new(Notify::new());
     let mut flood = JoinSet::new();
     for n in 0..200_usize {
         let (greedy, over) = (greedy.clone(), Arc::clone(&over));
+        let flooded = Arc::clone(&flooded);
         flood.spawn(async move {
             let mut calls = 0;
             while !over.load(Ordering::Relaxed) {
                 let bytes = if n % 20 == 0 { 1 << 20 } else { 100 };
                 greedy.echo(Bytes::from(vec![0; bytes])).await.unwrap();
                 calls += 1;
+                if calls == 2 {
+                    flooded.notify_one();
+                }
             }
             calls
         });
     }
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    soon(flooded.notified()).await;
     let mut slowest = Duration::ZERO;
     for _ in 0..20 {
         let before = Instant::now();

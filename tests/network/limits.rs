@@ -11,7 +11,8 @@ use blixard_rpc::{
     transport::iroh::{AcceptConfig, IrohConnection, IrohConnector, IrohServer},
 };
 use bytes::Bytes;
-use tokio::task::JoinSet;
+use futures_util::poll;
+use tokio::task::unconstrained;
 
 use crate::service::{Handler, Lasting as _, LastingClient};
 
@@ -57,12 +58,13 @@ async fn a_call_that_waits_for_the_call_limit_names_it_at_its_deadline() {
         let connection = dial(&server).await;
         connection.hello().await.unwrap();
         let client = LastingClient::new(connection);
-        let mut hanging = JoinSet::new();
+        let mut hanging = Vec::new();
         for _ in 0..max_calls {
-            let client = client.clone();
-            hanging.spawn(async move { client.echo(Bytes::new(), 600_000).await });
+            // The first poll takes a place.
+            let mut call = Box::pin(unconstrained(client.echo(Bytes::new(), 600_000)));
+            assert!(poll!(&mut call).is_pending());
+            hanging.push(call);
         }
-        tokio::time::sleep(Duration::from_millis(300)).await;
         let late = client.with(CallOptions::new().deadline(Duration::from_millis(100)));
         let large = Bytes::from(vec![7; 100_000]);
         for status in [
