@@ -15,12 +15,12 @@ use bytes::Bytes;
 use futures_util::poll;
 use tokio::{
     task::{JoinSet, yield_now},
-    time::{Instant, MissedTickBehavior, interval},
+    time::{MissedTickBehavior, interval},
 };
 
 use crate::service::{Handler, Lasting as _, LastingClient};
 
-/// Returns the duration of the test in seconds. `CANCELLED_SECONDS=60` makes it longer.
+/// Returns the duration of the test on an idle machine, in seconds. `CANCELLED_SECONDS=60` makes it longer.
 fn seconds() -> u64 {
     let named = env::var("CANCELLED_SECONDS").ok();
     named.map_or(2, |seconds| seconds.parse().unwrap())
@@ -94,12 +94,12 @@ async fn a_thousand_cancellations_a_second_affect_no_other_call() {
         });
     }
     let (mut cancelled, mut before) = (JoinSet::new(), None);
-    let (begin, length) = (Instant::now(), Duration::from_secs(seconds()));
+    let total = 1000 * seconds();
     let mut each = interval(Duration::from_millis(5));
-    // On a busy machine there are fewer cancellations.
+    // A busy machine takes longer for the same number of cancellations.
     each.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut number = 0;
-    while begin.elapsed() < length {
+    while number < total {
         each.tick().await;
         for _ in 0..5 {
             let client = client.clone();
@@ -110,7 +110,7 @@ async fn a_thousand_cancellations_a_second_affect_no_other_call() {
             done.unwrap();
         }
         // By now caches and pools have reached their full size.
-        if before.is_none() && begin.elapsed() > length / 2 {
+        if before.is_none() && number > total / 2 {
             before = resident_bytes();
         }
     }
