@@ -20,7 +20,7 @@ use blixard_raft_transport::{
 };
 use blixard_rpc::{
     runner::{Mode, Transport},
-    transport::iroh::{Endpoint, LivenessConfig, ROAMING_TIMEOUT, SecretKey},
+    transport::iroh::{Endpoint, LivenessConfig, SecretKey},
 };
 use blixard_tests::net::{endpoint_at, endpoint_with, soon};
 use futures_util::{FutureExt as _, Stream, stream};
@@ -182,7 +182,7 @@ async fn a_stream_of_requests_ends_without_error_when_the_mode_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_goes_on_with_a_member_that_has_changed() {
-    // Requests are always in flight. With the default, the stream would time out if the machine stalls for two seconds.
+    // No timeout expires in this test, so only the change of the member can wake callers, end streams and close connections.
     let patient = |config: &mut TransportConfig| config.suspect_after = Duration::from_secs(60);
     let nodes = Cluster::default().start_with(Over::Iroh, 2, patient).await;
     let (transport, there) = (&nodes[0].transport, &nodes[1]);
@@ -217,13 +217,13 @@ async fn nothing_goes_on_with_a_member_that_has_changed() {
         there.engine.log_paused.send_replace(false);
     }
     let server = there.iroh.as_ref().unwrap().server();
-    // If the packet that closes a connection is lost, the server waits for its timeout. A connection that was not closed never times out.
-    let closed = tokio::time::timeout(2 * ROAMING_TIMEOUT, async {
+    // If the packet that closes a connection is lost, the server notices the silence of a client on loopback within 4.4 seconds.
+    soon(async {
         while server.connections() > 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-    });
-    closed.await.expect("a connection has stayed open");
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
