@@ -10,7 +10,7 @@ use std::{
 
 use blixard_rpc::{Channel, Code, Memory, Router};
 use blixard_services::{
-    image::{ImageHost, ImageState, Images},
+    image::{ImageHost, ImageState, Images, STAYS_FOR},
     vm::{
         Accelerator, Change, Disk, DiskFormat, KernelBoot, Qemu, QemuConfig, VmEvent, VmHost,
         VmSpec, VmState, Vms, VmsClient,
@@ -211,5 +211,19 @@ async fn a_disk_starts_from_an_image_and_never_changes_it() {
         (image.state, image.used_by),
         (ImageState::Ready, Vec::new())
     );
+
+    // The image stays reserved for a minute after the last request for its file, and can then be removed.
+    node.host.file(&hash).await.unwrap();
+    let status = remove().await.unwrap_err();
+    assert!(status.message().contains("in a minute"), "{status}");
+    tokio::time::pause();
+    tokio::time::advance(STAYS_FOR).await;
+    tokio::time::resume();
+    in_time(remove()).await.unwrap();
+    assert_eq!(
+        node.images.list(String::new()).await.unwrap().images.len(),
+        1
+    );
+    assert!(!base.exists());
     host.close().await;
 }

@@ -6,14 +6,17 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use iroh_blobs::{
     Hash,
     store::{GcConfig, ProtectCb, ProtectOutcome},
 };
-use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
+use tokio::{
+    sync::{Mutex as AsyncMutex, mpsc, oneshot},
+    time::Instant,
+};
 
 use super::records::{Here, Records};
 use crate::image::{gate::decrement, validate::Word};
