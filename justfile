@@ -1,4 +1,4 @@
-# `just verify` checks without changing files, and `just fix` changes files. Both need only Rust.
+# `just verify` checks without changing files, and `just fix` changes files. CONTRIBUTING.md lists what they need.
 
 _default:
     @just --list --unsorted
@@ -6,6 +6,26 @@ _default:
 # Runs all checks that a change must pass, as CI does.
 verify:
     bash .ci/run
+
+# Runs the checks that are too slow for CI, before a release. It takes hours, and needs root, `cargo-semver-checks` and a clean work tree.
+release-check: verify packages (semver "aaa05ce") (semver "70ceeb4") (upgrade "aaa05ce") (upgrade "70ceeb4") (raft "20" "aaa05ce") (raft "20" "70ceeb4") long-rounds mutants newest
+    cargo check --locked -p blixard
+    cargo build --locked -p blixard --features node
+    CI=true bash .ci/debian
+
+# Runs the tests with kills, cancellations and restarts for many more rounds than CI does.
+long-rounds:
+    VM_KILLS=500 cargo test --workspace --test vm killed
+    CANCELLED_SECONDS=60 BLIXARD_CANCELLED_SECONDS=60 cargo test --workspace --test network --test grpc cancellations
+    PROXY_ROUNDS=10 cargo test --workspace --test proxies
+
+# Tests the last commit with the newest compatible dependencies, which new programs get. The gRPC transport relies on details of h2.
+newest:
+    mkdir -p target/newest/target
+    find target/newest -mindepth 1 -maxdepth 1 ! -name target -exec rm -rf {} +
+    git archive HEAD | tar -xmf - -C target/newest
+    ln -sfn ../../ci-tools target/newest/target/ci-tools
+    cd target/newest && cargo update && cargo test --workspace --features blixard/node --no-fail-fast
 
 # Formats the code, and applies the automatic fixes of the compiler and of clippy.
 fix:
@@ -52,7 +72,7 @@ raft ROUNDS="20" RELEASED="aaa05ce":
     test -d target/{{RELEASED}} || git clone -q --shared --no-checkout . target/{{RELEASED}}
     git -C target/{{RELEASED}} checkout -q {{RELEASED}}
     cargo build --locked --manifest-path target/{{RELEASED}}/Cargo.toml -p blixard-tests --bin raft_node
-    BLIXARD_RELEASED_RAFT=$PWD/target/{{RELEASED}}/target/debug/raft_node RAFT_ROUNDS={{ROUNDS}} cargo test -p blixard-tests --test raft -- --ignored --nocapture
+    BLIXARD_RELEASED_RAFT=$PWD/target/{{RELEASED}}/target/debug/raft_node RAFT_ROUNDS={{ROUNDS}} cargo test -p blixard-tests --test raft -- --ignored --nocapture random_faults
 
 # Upgrades a cluster of released nodes and downgrades it again, under load. The first run builds the released node.
 upgrade RELEASED="aaa05ce":
@@ -77,7 +97,7 @@ bench-compile *CASES:
 instructions *ARGS:
     bash .ci/instructions {{ARGS}}
 
-# Packages the crates, runs the README's program with them, and compiles the released examples with them.
+# Packages the crates, runs the README's program with them, and compiles the examples of both releases with them.
 packages:
     bash .ci/packages
 
@@ -85,7 +105,7 @@ packages:
 deb:
     cli/debian/build
 
-# Compares the public API with that of the release; needs `cargo install cargo-semver-checks`.
+# Compares the public API with that of a release; needs `cargo install cargo-semver-checks`.
 semver RELEASED="aaa05ce":
     cargo semver-checks --workspace --all-features --release-type minor --baseline-rev {{RELEASED}}
 
