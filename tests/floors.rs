@@ -43,8 +43,8 @@ fn services_have_no_circular_imports() {
 #[test]
 fn programs_have_no_circular_imports() {
     check_package("cli");
-    check_package("examples/node");
-    check_package("examples/raft_cluster");
+    check_package("node");
+    check_package("raft-cluster");
 }
 
 #[test]
@@ -668,7 +668,7 @@ fn is_test(path: &Path) -> bool {
 /// Returns the Markdown pages for users and developers.
 fn pages() -> Vec<String> {
     let mut pages = Vec::new();
-    for folder in ["", "docs/", "examples/", "examples/node/", "benches/peers/"] {
+    for folder in ["", "docs/", "examples/", "node/", "benches/peers/"] {
         let entries = fs::read_dir(root().join(folder)).expect("the folder exists");
         for entry in entries {
             let name = entry.expect("the folder can be read").file_name();

@@ -21,7 +21,7 @@ async fn dashboard_and_alerts_use_existing_metrics() {
             _ => drop(counted.insert(name.to_owned())),
         }
     }
-    let folder = root().join("examples/node/monitoring");
+    let folder = root().join("node/monitoring");
     let dashboard = fs::read_to_string(folder.join("dashboard.json")).unwrap();
     let parsed: serde_json::Value = serde_json::from_str(&dashboard).unwrap();
     assert!(parsed["panels"].as_array().unwrap().len() > 10);

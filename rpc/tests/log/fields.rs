@@ -32,7 +32,7 @@ const HARMLESS: [&str; 20] = [
 
 /// Files in which `error` is a status, an error of the operating system, or another error without text of peers and users.
 const ERRORS: [&str; 22] = [
-    "examples/node/src/page.rs",
+    "node/src/page.rs",
     "raft-transport/src/openraft/cluster.rs",
     "raft-transport/src/openraft/engine.rs",
     "raft-transport/src/openraft/log_writer.rs",
@@ -61,7 +61,7 @@ fn events_print_text_of_others_on_one_line() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut wrong = Vec::new();
     let mut checked = 0;
-    let mut open: Vec<_> = ["rpc", "services", "raft-transport", "examples/node"]
+    let mut open: Vec<_> = ["rpc", "services", "raft-transport", "node"]
         .map(|package| root.join(package).join("src"))
         .into();
     while let Some(path) = open.pop() {
