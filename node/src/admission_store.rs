@@ -6,11 +6,6 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use blixard_raft_cluster::{
-    api::{Found, KvError, Node as _},
-    kv::RESERVED,
-    node::{Failure, Replica},
-};
 use blixard_rpc::{Result, Status, status::OneLine};
 use blixard_services::{
     auth::Role,
@@ -22,11 +17,16 @@ use tokio::{
 };
 
 use crate::{
+    Failure,
     admission::{Admission, ISSUER, REPLACES, Record, TokenError},
     authority::{Authority, CLIENT_VALIDITY, NODE_VALIDITY},
     config::MemberSettings,
     gate::Gate,
     peers,
+    replica::{
+        RESERVED, Replica,
+        api::{Found, KvError, Node as _},
+    },
     revoked::Revoked,
 };
 

@@ -7,7 +7,6 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use blixard_raft_cluster::node::Failure;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519,
@@ -15,6 +14,7 @@ use rcgen::{
 };
 
 use crate::{
+    Failure,
     durable::{create_folder, write_private},
     x509::{Fields, key_bytes},
 };

@@ -7,7 +7,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{Code, Result, Status, Streaming, runner::Prefer, status::OneLine};
 use blixard_services::{
     cluster::{
@@ -18,6 +17,7 @@ use blixard_services::{
 };
 
 use crate::{
+    Failure,
     archive::{self, ArchiveWriter, Description},
     archiver::Archiver,
     inventory,

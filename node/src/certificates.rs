@@ -6,7 +6,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{
     runner::TlsSettings,
     status::OneLine,
@@ -19,6 +18,7 @@ use rcgen::{KeyPair, PublicKeyData as _};
 use tokio::task::JoinHandle;
 
 use crate::{
+    Failure,
     authority::Authority,
     durable::{self, create_folder, write_private},
     x509::Fields,

@@ -10,7 +10,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use blixard_raft_cluster::node::{Members, Replica};
 use blixard_raft_transport::{Transport, openraft::MemberInfo};
 use blixard_rpc::{
     CallOptions, Code, Context, Dispatch, Layer as _, Peer, Result, Status, Streaming,
@@ -42,6 +41,7 @@ use crate::{
     gate::Gate,
     peers,
     provide::{self, Provided},
+    replica::{Members, Replica},
     token::Token,
     tokens::{self, TokenInfo, Tokens, TokensClient},
 };

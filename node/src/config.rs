@@ -5,7 +5,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_raft_cluster::node::Failure;
 use blixard_raft_transport::{Member, openraft::MemberInfo};
 use blixard_rpc::{
     Result,
@@ -19,6 +18,7 @@ use blixard_services::image::Provider;
 use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
+    Failure,
     config_file::ConfigFile,
     external::{ExternalHosts, ProviderSettings},
     log::LogSettings,
@@ -416,7 +416,8 @@ const fn low_disk_bytes() -> u64 {
     1 << 30
 }
 
-fn election_timeout_ms() -> u64 {
-    let timeout = blixard_raft_cluster::node::ELECTION_TIMEOUT;
-    u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX)
+/// The default of the first release, whose files have no such setting. All members need the same
+/// value, so it must not change during an upgrade.
+const fn election_timeout_ms() -> u64 {
+    150
 }

@@ -2,7 +2,6 @@
 
 use std::{fmt, fs, path::Path, time::Duration};
 
-use blixard_raft_cluster::node::Failure;
 use blixard_raft_transport::{Network, Transport, TransportConfig};
 use blixard_rpc::{
     Channel, Pool, Result, Status,
@@ -13,7 +12,10 @@ use blixard_rpc::{
     },
 };
 
-use crate::config::{MemberSettings, NodeConfig};
+use crate::{
+    Failure,
+    config::{MemberSettings, NodeConfig},
+};
 
 /// Connectors for calls to other members, over iroh, gRPC or both.
 #[derive(Clone)]

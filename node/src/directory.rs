@@ -6,10 +6,9 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use blixard_raft_cluster::node::Replica;
 use blixard_rpc::{Channel, Result, Status};
 
-use crate::{config::MemberSettings, dialler::Dialler};
+use crate::{config::MemberSettings, dialler::Dialler, replica::Replica};
 
 /// Members of the cluster according to the replicated membership. The configuration file of the node describes members about which the
 /// membership contains only an address, because an earlier release has added them.

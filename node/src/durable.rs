@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use blixard_raft_cluster::layout;
+use crate::layout;
 
 /// Creates a folder and its missing parents, which only the current user can access.
 pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {

@@ -7,14 +7,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_raft_cluster::{
-    layout::{self, Layout},
-    node::Failure,
-};
 use blixard_services::cluster::{JoinResponse, Member, MemberStatus};
 
 use crate::{
+    Failure,
     durable::{self, create_folder, write_private},
+    layout::{self, Layout},
     template::{MemberText, Paths, Template},
 };
 

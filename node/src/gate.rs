@@ -9,7 +9,6 @@ use std::{
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
 
-use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{
     Dispatch, Layer, Peer, Result, Status,
     call::{KeyId, Request, Response, Standing},
@@ -21,6 +20,7 @@ use serde::Deserialize;
 use toml::Value;
 
 use crate::{
+    Failure,
     admission::{Admission, ISSUER, Record, USED},
     quoted::quoted,
     token::hex,

@@ -10,18 +10,16 @@ use std::{
     time::Duration,
 };
 
-use blixard_raft_cluster::{
-    layout::{Layout, Member, free_addresses},
-    node::Failure,
-};
 use blixard_rpc::transport::iroh::EndpointId;
 use blixard_services::raft::MAX_CLUSTER_BYTES;
 use clap::Args;
 
 use crate::{
+    Failure,
     authority::{self, Authority, CLIENT_VALIDITY, NODE_VALIDITY},
     certificates,
     durable::{self, create_folder, write_private},
+    layout::{Layout, Member, free_addresses},
     program::program,
     template::{MemberText, Paths, Template},
 };

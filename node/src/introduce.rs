@@ -2,7 +2,6 @@
 
 use std::{fmt, time::Duration};
 
-use blixard_raft_cluster::node::Members;
 use blixard_raft_transport::Transport;
 use blixard_rpc::{CallOptions, Context, Result, status::OneLine};
 use blixard_services::{
@@ -13,6 +12,7 @@ use tokio::time::sleep;
 
 use crate::{
     admission_store::AdmissionStore, config::MemberSettings, directory::Directory, gate::Gate,
+    replica::Members,
 };
 
 /// Asks the known members for the others, as long as this node knows no leader.

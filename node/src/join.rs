@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{
     Channel, Code, Context, Status,
     transport::{
@@ -20,6 +19,7 @@ use blixard_services::cluster::{ClusterAdmin as _, ClusterAdminClient, JoinRespo
 use rcgen::{KeyPair, PublicKeyData as _};
 
 use crate::{
+    Failure,
     authority::{CERTIFICATE_FILE, KEY_FILE},
     durable::{self, create_folder, write_private},
     enter, files,

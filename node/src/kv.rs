@@ -2,11 +2,6 @@
 
 use std::{io, ops::Bound, sync::Arc, time::Duration};
 
-use blixard_raft_cluster::{
-    api::{KvError, Node as _},
-    kv::is_reserved,
-    node::Replica,
-};
 use blixard_raft_transport::openraft::View;
 use blixard_rpc::{Code, Context, Result, Status, iroh_service, message};
 use tokio::{
@@ -14,7 +9,15 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{directory::Directory, store::check};
+use crate::{
+    directory::Directory,
+    replica::{
+        Replica,
+        api::{KvError, Node as _},
+        is_reserved,
+    },
+    store::check,
+};
 
 /// Reads and writes the replicated store. A follower forwards calls to the leader, and waits for an election. Reads return every write
 /// that was acknowledged before them.

@@ -1,4 +1,4 @@
-//! Command line of the example node. See `lib.rs` for an overview.
+//! Command line of the program `node`. See `lib.rs` for an overview.
 
 use std::{path::PathBuf, process::ExitCode};
 

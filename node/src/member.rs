@@ -6,7 +6,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use blixard_raft_cluster::node::Failure;
 use blixard_rpc::{Code, Status, status::OneLine};
 use blixard_services::cluster::{
     ClusterAdmin as _, ClusterAdminClient, ListResponse, MemberReachability, MemberStatus,
@@ -14,7 +13,7 @@ use blixard_services::cluster::{
 };
 
 use crate::{
-    files,
+    Failure, files,
     program::program,
     quoted::quoted,
     status::Admin,

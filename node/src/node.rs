@@ -6,11 +6,6 @@ use std::{
     time::Duration,
 };
 
-use blixard_raft_cluster::{
-    api::NodeServer,
-    node::{Failure, Members, Replica},
-    process::READY,
-};
 use blixard_raft_transport::Transport;
 use blixard_rpc::{
     Channel, Layer as _, Peer, Router, Status,
@@ -36,6 +31,7 @@ use tokio::{
 };
 
 use crate::{
+    Failure,
     admission_store::AdmissionStore,
     authority::NODE_VALIDITY,
     carried::Carried,
@@ -55,6 +51,8 @@ use crate::{
     monitor::{Events, Host, PageSettings, watch},
     page::Site,
     probes,
+    program::READY,
+    replica::{Members, Replica, api::NodeServer},
     store::ClientStore,
     systemd::Systemd,
     tokens::TokensServer,
@@ -581,7 +579,7 @@ fn registry(endpoint: &Endpoint) -> Registry {
     registry
 }
 
-/// Returns the roles that the methods require, including the methods of the key-value store in this example.
+/// Returns the roles that the methods require, including the methods of the key-value store.
 fn policy() -> Policy {
     let store = |method: &str| format!("/raft_cluster.v1.Node/{method}");
     let cluster = |method: &str| format!("/blixard.cluster.v1.ClusterService/{method}");

@@ -5,7 +5,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use blixard_raft_cluster::node::Members;
 use blixard_raft_transport::Transport;
 use blixard_rpc::transport::iroh::Endpoint;
 use blixard_services::{
@@ -13,7 +12,7 @@ use blixard_services::{
     vm::{Qemu, VmHost, backend::Hypervisor as _},
 };
 
-use crate::config::NodeConfig;
+use crate::{config::NodeConfig, replica::Members};
 
 /// Adds the components of the node and starts their probes.
 pub(crate) fn start(

@@ -1,4 +1,4 @@
-//! The name of this program in hints.
+//! Texts by which the program refers to itself.
 
 /// Returns the words before a command: `blixard node`, or `node` in the example.
 pub(crate) fn program() -> &'static str {
@@ -8,3 +8,6 @@ pub(crate) fn program() -> &'static str {
         "node"
     }
 }
+
+/// Line that a node prints when it is ready.
+pub const READY: &str = "ready";

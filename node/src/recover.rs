@@ -6,16 +6,18 @@ use std::{
     path::Path,
 };
 
-use blixard_raft_cluster::{kv::Kv, layout::Layout, node::Failure};
 use blixard_raft_transport::openraft::{MemberInfo, Recovery, recover};
 use blixard_rpc::status::OneLine;
 use blixard_services::status::{NodeStatus as _, NodeStatusClient};
 use tokio::task::JoinSet;
 
 use crate::{
+    Failure,
     client_folder::default_folder,
     config::{MemberSettings, NodeConfig},
     dialler::Dialler,
+    layout::Layout,
+    replica::Kv,
     status::patience,
 };
 

@@ -5,11 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_raft_cluster::{kv::Kv, node::Failure};
 use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, restore};
 use blixard_services::data_folder::DataFolder;
 
-use crate::{archive, config::NodeConfig, durable, omissions::Omissions, recover::alive};
+use crate::{
+    Failure, archive, config::NodeConfig, durable, omissions::Omissions, recover::alive,
+    replica::Kv,
+};
 
 /// Creates the data folder of a node from a backup. The node then is a cluster of its own, which other nodes can join. With `machines_only`,
 /// the node gets only its machines, and can join a running cluster.

@@ -2,11 +2,6 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use blixard_raft_cluster::{
-    api::{Node, NodeClient},
-    layout::Layout,
-    node::Failure,
-};
 use blixard_rpc::{
     CallOptions, Channel, Pool,
     runner::{DualChannel, Prefer},
@@ -22,6 +17,12 @@ use blixard_services::{
     status::{NodeStatus, NodeStatusClient},
 };
 use tokio::task::JoinSet;
+
+use crate::{
+    Failure,
+    layout::Layout,
+    replica::api::{Node, NodeClient},
+};
 
 /// Client with the key in a folder that `init` or `join` has created.
 #[derive(Debug)]

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use blixard_raft_cluster::{
-    api::{Found, KvError, Node, NodeStatus},
-    kv::is_reserved,
-    node::Replica,
-};
 use blixard_rpc::Status;
 
-use crate::admission_store::check_configured;
+use crate::{
+    admission_store::check_configured,
+    replica::{
+        Replica,
+        api::{Found, KvError, Node, NodeStatus},
+        is_reserved,
+    },
+};
 
 /// The key-value store for clients. It refuses reserved keys, which contain the roles of the peers.
 #[derive(Clone, Debug)]

@@ -7,9 +7,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_raft_cluster::node::Failure;
-
-use crate::{authority, quoted::quoted};
+use crate::{Failure, authority, quoted::quoted};
 
 /// Values in the configuration file of a new node.
 pub(crate) struct Template<'a> {

@@ -13,8 +13,8 @@ use std::{
 use blixard_node::{
     authority::{Authority, NODE_VALIDITY},
     certificates::{self, Renewal, Renewed},
+    layout::Layout,
 };
-use blixard_raft_cluster::layout::Layout;
 use blixard_rpc::{
     Channel, Context, Result, Router,
     call::KeyId,

@@ -13,9 +13,10 @@ use std::{
 
 use blixard_node::{
     init::{Host, Options, create},
+    kv::{Kv as _, KvClient},
+    layout::Layout,
     status::{self, Admin},
 };
-use blixard_raft_cluster::{api::NodeClient, client::Client, layout::Layout};
 use blixard_raft_transport::{Member, Network, RaftMessage, Transport, TransportConfig};
 use blixard_rpc::{
     runner::Mode,
@@ -92,12 +93,8 @@ async fn nodes_run_in_copied_folders_and_explain_wrong_names() {
     let admin = folder.0.join("admin");
     status::begin(&admin).await.unwrap();
     let channels = Admin::of(&admin).await.unwrap().channels;
-    let clients = channels
-        .into_iter()
-        .map(|(id, channel)| (id, NodeClient::new(channel)));
-    let client = Client::of(clients.collect());
-    let write = tokio::time::timeout(Duration::from_secs(30), client.put("a", "b"));
-    write.await.unwrap();
+    let store = KvClient::new(channels[&1].clone());
+    store.put("a".into(), "b".into()).await.unwrap();
 
     // A member that dials node 2 by a name that is not in its certificate.
     let layout = Layout::open(&admin).unwrap();

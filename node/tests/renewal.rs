@@ -4,8 +4,7 @@
 
 use std::{env, fs, process, time::Duration};
 
-use blixard_node::{authority::Authority, certificates, init::init, node::Node};
-use blixard_raft_cluster::layout::Layout;
+use blixard_node::{authority::Authority, certificates, init::init, layout::Layout, node::Node};
 use blixard_rpc::transport::grpc::{ClientTls, GrpcConnector, GrpcPeer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

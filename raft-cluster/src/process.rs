@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, io, process::Stdio, time::Duration};
 
+pub use blixard_node::READY;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
@@ -165,8 +166,5 @@ impl Processes {
         self.running.keys().copied().collect()
     }
 }
-
-/// Line that a node prints when it is ready.
-pub const READY: &str = "ready";
 const STOP_POLLS: u32 = 10_000;
 const START: Duration = Duration::from_secs(30);

@@ -13,8 +13,8 @@ use blixard_harness::{
     folder::Folder,
     tools::{find, installed},
 };
+use blixard_node::replica::api::{Node as _, NodeClient};
 use blixard_node::{init::init, member, status::Admin};
-use blixard_raft_cluster::api::{Node as _, NodeClient};
 use blixard_rpc::Code;
 use blixard_services::{
     cluster::ClusterAdmin as _,

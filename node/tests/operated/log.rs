@@ -1,8 +1,8 @@
 //! The log at the default level.
 
 use blixard_harness::{net::endpoint, tools::installed};
+use blixard_node::layout::Layout;
 use blixard_node::status;
-use blixard_raft_cluster::layout::Layout;
 use blixard_rpc::transport::iroh::IrohConnector;
 use blixard_services::{
     image::{Images as _, ImagesClient},

@@ -1,0 +1,8 @@
+//! The replicated key-value store of one member: its state machine, its Raft engine and its API.
+
+pub mod api;
+mod engine;
+mod machine;
+
+pub use engine::{ClusterMembership, Members, Replica};
+pub use machine::{Command, Kv, RESERVED, is_reserved};
