@@ -36,6 +36,11 @@ fn imports_of_raft_transport_point_down() {
 }
 
 #[test]
+fn imports_of_the_node_point_down() {
+    check_floors("node");
+}
+
+#[test]
 fn services_have_no_circular_imports() {
     check_package("services");
 }
@@ -43,7 +48,6 @@ fn services_have_no_circular_imports() {
 #[test]
 fn programs_have_no_circular_imports() {
     check_package("cli");
-    check_package("node");
     check_package("raft-cluster");
 }
 

@@ -9,12 +9,14 @@ use std::{
 use blixard_services::cluster::{NewToken, PeerRole};
 use clap::{Args, Subcommand, ValueEnum};
 
-pub use crate::client_folder::default_folder;
 use crate::{
     Failure,
-    backup::{self, Nodes},
-    check, init, install, join, member, node, recover, restore, status,
+    admin::{check, init, install, join, member, recover, status},
+    backup::{self, Nodes, restore},
+    node,
 };
+
+pub use crate::admin::default_folder;
 
 /// Commands that create, run and restore nodes.
 #[derive(Debug, Subcommand)]

@@ -2,7 +2,13 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use blixard_node::{Failure, command::NodeCommand, log, member, show, status};
+use blixard_node::{
+    Failure,
+    admin::{member, status},
+    command::NodeCommand,
+    config::log,
+    show,
+};
 use blixard_services::cluster::NewMember;
 use clap::{Parser, Subcommand};
 

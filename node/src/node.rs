@@ -32,30 +32,28 @@ use tokio::{
 
 use crate::{
     Failure,
-    admission_store::AdmissionStore,
-    authority::NODE_VALIDITY,
-    carried::Carried,
-    certificates::Renewal,
-    cluster::{ClusterHost, Parts},
-    config::{ImageSettings, NodeConfig, VmSettings},
-    config_file::ConfigFile,
-    dialler::Dialler,
-    directory::Directory,
+    certificates::{Renewal, authority::NODE_VALIDITY},
+    cluster::{
+        ClusterHost, Parts, admission_store::AdmissionStore, dialler::Dialler,
+        directory::Directory, enter::enter, gate::Gate, introduce::Introducer,
+        tokens::TokensServer,
+    },
+    config::{ConfigFile, ImageSettings, NodeConfig, PageSettings, VmSettings, log},
     disabled::Disabled,
-    enter::enter,
-    gate::Gate,
-    introduce::Introducer,
-    kv::{KvHost, KvServer},
-    log,
-    metrics::{Reloads, Sources},
-    monitor::{Events, Host, PageSettings, watch},
-    page::Site,
-    probes,
+    monitor::{
+        Events, Host,
+        carried::Carried,
+        metrics::{Reloads, Sources},
+        page::Site,
+        probes, watch,
+    },
     program::READY,
     replica::{Members, Replica, api::NodeServer},
-    store::ClientStore,
+    store::{
+        ClientStore,
+        kv::{KvHost, KvServer},
+    },
     systemd::Systemd,
-    tokens::TokensServer,
 };
 
 /// Runs a node until it receives SIGTERM or SIGINT. On SIGHUP, the node reloads the transports of its services, the

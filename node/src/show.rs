@@ -2,7 +2,11 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use crate::{Failure, init, node::Node, status};
+use crate::{
+    Failure,
+    admin::{init, status},
+    node::Node,
+};
 
 /// Creates a cluster, starts it, prints its status and stops it.
 ///

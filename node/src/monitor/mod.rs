@@ -1,13 +1,15 @@
-//! The view of an operator: events, the status page, and metrics of the host.
+//! The view of an operator: health, metrics, events and the status page.
 
+pub mod carried;
 mod events;
 mod host;
+pub(crate) mod inventory;
+pub mod metrics;
 mod overview;
-mod rebinding;
+pub mod page;
+pub(crate) mod probes;
 mod watch;
 
 pub(crate) use events::Events;
 pub(crate) use host::Host;
-pub(crate) use overview::{ASSETS, overview};
-pub(crate) use rebinding::PageSettings;
 pub(crate) use watch::watch;

@@ -7,8 +7,8 @@ use blixard_services::{
 };
 use serde_json::{Value, json};
 
-use super::Events;
-use crate::{
+use super::{
+    events::Events,
     inventory::{self, has_problem, image_state_name, state_name},
     metrics::Sources,
 };

@@ -14,8 +14,8 @@ use blixard_services::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::Events;
-use crate::{
+use super::{
+    events::Events,
     inventory::{has_problem, state_name},
     metrics::Sources,
 };

@@ -32,7 +32,7 @@ const HARMLESS: [&str; 20] = [
 
 /// Files in which `error` is a status, an error of the operating system, or another error without text of peers and users.
 const ERRORS: [&str; 22] = [
-    "node/src/page.rs",
+    "node/src/monitor/page.rs",
     "raft-transport/src/openraft/cluster.rs",
     "raft-transport/src/openraft/engine.rs",
     "raft-transport/src/openraft/log_writer.rs",

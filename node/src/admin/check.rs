@@ -1,0 +1,79 @@
+//! `node check`: validates a configuration without starting the node.
+
+use std::{fs, path::Path};
+
+use blixard_rpc::transport::{grpc::ServerTls, iroh::SecretKey};
+
+use crate::{Failure, cluster::gate::Gate, config::NodeConfig};
+
+/// Checks a configuration file, and the roles, keys and certificates that it names. Writes no file and binds no port, so the node may run.
+///
+/// # Errors
+///
+/// Returns the first mistake, with the file and the key.
+pub fn run(file: &Path) -> Result<(), Failure> {
+    let config = NodeConfig::load(file)?;
+    check(&config).map_err(|mistake| format!("{}: {mistake}", file.display()))?;
+    println!(
+        "{} is valid: node {} of the cluster {:?}",
+        file.display(),
+        config.node.id,
+        config.raft.cluster
+    );
+    Ok(())
+}
+
+fn check(config: &NodeConfig) -> Result<(), String> {
+    Gate::check(&config.node.access).map_err(|error| format!("node.access: {error}"))?;
+    for (index, member) in config.members.iter().enumerate() {
+        member
+            .member()
+            .map_err(|error| format!("members[{index}].grpc: {}", error.message()))?;
+        if config.members[..index]
+            .iter()
+            .any(|it| it.id == member.id || it.key == member.key)
+        {
+            return Err(format!(
+                "members[{index}]: an earlier member has the same id or key"
+            ));
+        }
+    }
+    if let Some(path) = &config.runner.iroh.secret_key_file
+        && config.needs_iroh()
+    {
+        // Read first, because the builder would create a missing key.
+        let secret = read("iroh.secret_key_file", path)?;
+        let key = String::from_utf8_lossy(&secret).trim().parse::<SecretKey>();
+        let me = config.members.iter().find(|it| it.id == config.node.id);
+        if key.is_ok_and(|key| me.is_some_and(|me| me.key != key.public())) {
+            return Err(format!(
+                "node.id = {}: this member has another key than {}; correct the id or the path",
+                config.node.id,
+                path.display()
+            ));
+        }
+        config
+            .runner
+            .iroh
+            .builder()
+            .map_err(|error| error.to_string())?;
+    }
+    if let Some(tls) = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref()) {
+        let certificate = read("grpc.tls.certificate_file", &tls.certificate_file)?;
+        let key = read("grpc.tls.key_file", &tls.key_file)?;
+        let valid = match &tls.client_authorities_file {
+            Some(path) => ServerTls::mutual(
+                &certificate,
+                &key,
+                &read("grpc.tls.client_authorities_file", path)?,
+            ),
+            None => ServerTls::new(&certificate, &key),
+        };
+        valid.map_err(|error| format!("grpc.tls: {}", error.message()))?;
+    }
+    Ok(())
+}
+
+fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
+    fs::read(path).map_err(|error| format!("{key}: {} cannot be read: {error}", path.display()))
+}

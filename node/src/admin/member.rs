@@ -1,0 +1,432 @@
+//! Commands that list and change the members of a cluster. Changes return a description of their result.
+
+use std::{
+    fmt::Write as _,
+    path::Path,
+    time::{Duration, SystemTime},
+};
+
+use blixard_rpc::{Code, Status, status::OneLine};
+use blixard_services::cluster::{
+    ClusterAdmin as _, ClusterAdminClient, ListResponse, MemberReachability, MemberStatus,
+    NewMember, NewToken, PeerRole,
+};
+
+use super::{files, status::Admin};
+use crate::{
+    Failure,
+    cluster::{
+        token::Token,
+        tokens::{Tokens as _, TokensClient, id_of},
+    },
+    program::program,
+    quoted::quoted,
+};
+
+/// Returns the members and the clients that have joined, as a table or as JSON.
+///
+/// # Errors
+///
+/// Returns an error if no member responds.
+pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
+    let admin = Admin::of(folder).await?;
+    let list = admin.cluster().await?.list().await?;
+    if list.leader.is_none() {
+        eprintln!("the cluster has no leader; the list may be outdated");
+    }
+    if admin.trusts(&list).await
+        && let Err(error) = files::write_members(folder, &list.members)
+    {
+        eprintln!(
+            "the list of nodes in {} cannot be updated: {error}",
+            folder.display()
+        );
+    }
+    admin.close().await;
+    Ok(if json { to_json(&list) } else { table(&list) })
+}
+
+/// Adds a node.
+///
+/// # Errors
+///
+/// Returns an error if the node cannot be reached, or if its id belongs to another node.
+pub async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
+    let id = member.id;
+    change(folder, async |cluster| {
+        Ok(match cluster.add(member).await?.changed {
+            true => format!("node {id} is a member and votes"),
+            false => format!("node {id} was a member already"),
+        })
+    })
+    .await
+}
+
+/// Removes a node by its id, or a client by its name or key.
+///
+/// # Errors
+///
+/// Returns an error if the node is the only one, or if there is no such client.
+pub async fn remove(folder: &Path, who: &str) -> Result<String, Failure> {
+    change(folder, async |cluster| {
+        let changed = match who.parse() {
+            Ok(id) => cluster.remove(id).await?.changed,
+            Err(_) => cluster.revoke(who.to_owned()).await?.changed,
+        };
+        Ok(match changed {
+            true => format!("{who} was removed and has no role any more"),
+            false => format!("{who} was not a member"),
+        })
+    })
+    .await
+}
+
+/// Replaces a member that runs with an empty data folder. If the member does not respond, returns how another machine can replace it.
+///
+/// # Errors
+///
+/// Returns an error if there is no such member.
+pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
+    change(folder, async |cluster| {
+        match cluster.replace(id).await {
+            Ok(done) if done.changed => {
+                return Ok(format!("node {id} has received all data and votes"));
+            }
+            Ok(_) => return Ok(format!("node {id} has its data; nothing was changed")),
+            // The member does not respond.
+            Err(status) if status.code() == Code::FailedPrecondition => eprintln!("{status}\n"),
+            Err(status) => return Err(status.into()),
+        }
+        let token = NewToken {
+            role: PeerRole::Node,
+            id: Some(id),
+            replace: true,
+            ..NewToken::default()
+        };
+        Ok(next_step(&cluster.create_token(token).await?.token))
+    })
+    .await
+}
+
+/// Transfers the leadership.
+///
+/// # Errors
+///
+/// Returns an error if the node cannot become the leader.
+pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
+    change(folder, async |cluster| {
+        cluster.transfer(id).await?;
+        Ok(format!("node {id} is the leader"))
+    })
+    .await
+}
+
+/// Creates a token, and prints it on a line of its own.
+///
+/// # Errors
+///
+/// Returns an error if the id belongs to a node.
+pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
+    let admin = Admin::of(folder).await?;
+    let created = admin.cluster().await?.create_token(token).await?;
+    println!("{}", created.token);
+    eprintln!(
+        "\nThe token is a secret and works once. Its id is {}. {}",
+        token_id(&created.token)?,
+        next_step("TOKEN")
+    );
+    admin.close().await;
+    Ok(())
+}
+
+/// Prints the tokens of the cluster.
+pub(crate) async fn list_tokens(folder: &Path) -> Result<(), Failure> {
+    let mut rows = vec![["id", "role", "expires", "used by", "issuer"].map(str::to_owned)];
+    for token in with_tokens(folder, |it| async move { it.list().await }).await? {
+        let left = token
+            .expires_at
+            .and_then(|it| it.duration_since(SystemTime::now()).ok());
+        let expires = match left.map(|it| it.as_secs().div_ceil(60)) {
+            None => "expired".to_owned(),
+            Some(minutes @ ..120) => format!("in {minutes}m"),
+            Some(minutes) => format!("in {}h", minutes.div_ceil(60)),
+        };
+        rows.push(
+            [token.id, token.role, expires, token.used_by, token.issuer].map(|it| or_dash(&it)),
+        );
+    }
+    print!("{}", aligned(&rows));
+    Ok(())
+}
+
+/// Revokes a token, which is given by its id or in a form that `join` accepts.
+pub(crate) async fn revoke_token(folder: &Path, token: &str) -> Result<(), Failure> {
+    let id = token_id(token)?;
+    let revoked = with_tokens(folder, |it| async move { it.revoke(id).await }).await?;
+    println!("the token {} was revoked", OneLine(&revoked.id));
+    if !revoked.used_by.is_empty() {
+        println!(
+            "{} has joined with it before; only `member rm` removes that peer",
+            OneLine(&revoked.used_by)
+        );
+    }
+    Ok(())
+}
+
+fn token_id(argument: &str) -> Result<String, String> {
+    if argument.bytes().all(|it| it.is_ascii_hexdigit()) {
+        return Ok(argument.to_owned());
+    }
+    let key = Token::from_argument(argument)?.secret.public();
+    Ok(id_of(&key.to_string()).to_owned())
+}
+
+async fn with_tokens<T, F: Future<Output = Result<T, Status>>>(
+    folder: &Path,
+    call: impl FnOnce(TokensClient) -> F,
+) -> Result<T, Failure> {
+    let admin = Admin::of(folder).await?;
+    // The folder may not know the leader, and may list nodes that are down.
+    let members = admin.cluster().await?.list().await?.members;
+    let known = members
+        .iter()
+        .filter_map(|it| Some((it, admin.channels.get(&it.id)?)));
+    let best = known.max_by_key(|(it, _)| {
+        (
+            it.status == MemberStatus::Leader,
+            it.reachable == MemberReachability::Reachable,
+        )
+    });
+    let (_, channel) = best.ok_or("the folder knows no member: run `member ls` first")?;
+    let done = call(TokensClient::new(channel.clone())).await;
+    admin.close().await;
+    done.map_err(|status| match status.code() {
+        // A leader of an earlier release has no rule for the forwarded call, and denies it.
+        Code::Unimplemented | Code::PermissionDenied => {
+            format!("{status}; the command needs this release on all nodes").into()
+        }
+        _ => status.into(),
+    })
+}
+
+fn next_step(token: &str) -> String {
+    format!("On the new machine:\n  {} join {token} FOLDER", program())
+}
+
+/// Changes the cluster, and updates the list of members in the folder.
+async fn change(
+    folder: &Path,
+    change: impl AsyncFnOnce(&ClusterAdminClient) -> Result<String, Failure>,
+) -> Result<String, Failure> {
+    let admin = Admin::of(folder).await?;
+    let cluster = admin.cluster().await?;
+    let done = change(&cluster).await;
+    if done.is_ok()
+        && let Ok(list) = cluster.list().await
+        && admin.trusts(&list).await
+    {
+        files::write_members(folder, &list.members)?;
+    }
+    admin.close().await;
+    done
+}
+
+fn table(list: &ListResponse) -> String {
+    let mut rows =
+        vec![["id", "role", "reachable", "iroh", "grpc", "data folder"].map(str::to_owned)];
+    for member in &list.members {
+        rows.push([
+            member.id.to_string(),
+            status(member.status).to_owned(),
+            reachable(member.reachable).to_owned(),
+            or_dash(&member.iroh),
+            or_dash(&member.grpc),
+            or_dash(&member.store),
+        ]);
+    }
+    let mut text = aligned(&rows);
+    if !list.clients.is_empty() {
+        let mut rows = vec![["client", "role", "key"].map(str::to_owned)];
+        for client in &list.clients {
+            let name = OneLine(&client.name).to_string();
+            rows.push([name, role(client.role).to_owned(), client.key.clone()]);
+        }
+        text += &format!("\n{}", aligned(&rows));
+    }
+    text
+}
+
+fn or_dash(text: &str) -> String {
+    match text {
+        "" => "-".to_owned(),
+        text => OneLine(text).to_string(),
+    }
+}
+
+/// Aligns the columns of a table.
+fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
+    let mut text = String::new();
+    for row in rows {
+        let mut line = String::new();
+        for (column, cell) in row.iter().enumerate() {
+            let width = rows.iter().map(|row| row[column].len()).max();
+            let _ = write!(line, "{cell:<0$}  ", width.unwrap_or_default());
+        }
+        text += line.trim_end();
+        text.push('\n');
+    }
+    text
+}
+
+fn to_json(list: &ListResponse) -> String {
+    let members = list.members.iter().map(|it| {
+        format!(
+            r#"{{"id":{},"role":"{}","reachable":"{}","key":{},"iroh":{},"grpc":{},"store":{}}}"#,
+            it.id,
+            status(it.status),
+            reachable(it.reachable),
+            quoted(&it.key),
+            quoted(&it.iroh),
+            quoted(&it.grpc),
+            quoted(&it.store)
+        )
+    });
+    let clients = list.clients.iter().map(|it| {
+        let (name, key) = (quoted(&it.name), quoted(&it.key));
+        format!(
+            r#"{{"name":{name},"role":"{}","key":{key}}}"#,
+            role(it.role)
+        )
+    });
+    let members: Vec<String> = members.collect();
+    let clients: Vec<String> = clients.collect();
+    let leader = list
+        .leader
+        .map_or_else(|| "null".to_owned(), |id| id.to_string());
+    format!(
+        "{{\"leader\":{leader},\"members\":[{}],\"clients\":[{}]}}\n",
+        members.join(","),
+        clients.join(",")
+    )
+}
+
+const fn status(status: MemberStatus) -> &'static str {
+    match status {
+        MemberStatus::Leader => "leader",
+        MemberStatus::Voter => "voter",
+        MemberStatus::Learner => "learner",
+        MemberStatus::Joined => "joined",
+        MemberStatus::Unspecified | MemberStatus::Other(_) => "unknown",
+    }
+}
+
+const fn reachable(reachable: MemberReachability) -> &'static str {
+    match reachable {
+        MemberReachability::Reachable => "yes",
+        MemberReachability::Suspect => "suspect",
+        MemberReachability::Unreachable => "no",
+        MemberReachability::Unspecified | MemberReachability::Other(_) => "unknown",
+    }
+}
+
+const fn role(role: PeerRole) -> &'static str {
+    match role {
+        PeerRole::Node => "node",
+        PeerRole::Viewer => "viewer",
+        PeerRole::Operator => "operator",
+        PeerRole::Admin => "admin",
+        PeerRole::Unspecified | PeerRole::Other(_) => "unknown",
+    }
+}
+
+/// Parses a duration such as `30s`, `15m`, `1h` or `7d`.
+///
+/// # Errors
+///
+/// Returns an error with the allowed units.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let seconds = |(number, unit): (&str, &str)| {
+        let number: u64 = number.parse().ok()?;
+        let unit = match unit {
+            "s" => 1,
+            "m" => 60,
+            "h" => 60 * 60,
+            "d" => 24 * 60 * 60,
+            _ => return None,
+        };
+        number.checked_mul(unit)
+    };
+    let parts = text.split_at_checked(text.len().saturating_sub(1));
+    let parsed = parts.and_then(seconds).map(Duration::from_secs);
+    parsed.ok_or_else(|| "allowed are durations such as 30s, 15m, 1h or 7d".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use blixard_services::cluster::{Client, Member};
+
+    use super::*;
+
+    #[test]
+    fn the_list_is_printed_as_a_table_and_as_json() {
+        let member = |id, status| Member {
+            id,
+            status,
+            reachable: MemberReachability::Reachable,
+            iroh: "10.0.0.1:7000".to_owned(),
+            ..Member::default()
+        };
+        let list = ListResponse {
+            leader: Some(1),
+            members: vec![
+                member(1, MemberStatus::Leader),
+                member(12, MemberStatus::Joined),
+            ],
+            clients: vec![Client {
+                name: "a\"\n".to_owned(),
+                role: PeerRole::Viewer,
+                key: "07".to_owned(),
+            }],
+        };
+        assert_eq!(
+            table(&list),
+            "id  role    reachable  iroh           grpc  data folder\n\
+             1   leader  yes        10.0.0.1:7000  -     -\n\
+             12  joined  yes        10.0.0.1:7000  -     -\n\
+             \n\
+             client  role    key\n\
+             a\"\\n    viewer  07\n"
+        );
+        let json = to_json(&list);
+        assert!(
+            json.starts_with(
+                r#"{"leader":1,"members":[{"id":1,"role":"leader","reachable":"yes","key":"","#
+            ),
+            "{json}"
+        );
+        assert!(
+            json.ends_with(
+                "\"clients\":[{\"name\":\"a\\\"\\u000A\",\"role\":\"viewer\",\"key\":\"07\"}]}\n"
+            ),
+            "{json}"
+        );
+    }
+
+    #[test]
+    fn durations_have_a_unit() {
+        assert_eq!(duration("90m"), Ok(Duration::from_secs(5400)));
+        assert_eq!(duration("7d"), Ok(Duration::from_secs(604_800)));
+        for wrong in [
+            "",
+            "h",
+            "1",
+            "1.5h",
+            "-1h",
+            "1ü",
+            "99999999999999999999d",
+            "9999999999999999999d",
+        ] {
+            duration(wrong).unwrap_err();
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Commands that create and check backups of a running cluster.
+
+use std::{
+    collections::BTreeSet,
+    num::NonZeroU32,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use blixard_rpc::{Code, Result, Status, Streaming, runner::Prefer, status::OneLine};
+use blixard_services::{
+    cluster::{
+        BackUpResponse, BackupContent, BackupPart, ClusterAdmin as _, ClusterAdminClient,
+        MemberStatus,
+    },
+    vm::VmsClient,
+};
+
+use crate::{
+    Failure,
+    admin::status::{Admin, patience},
+    archive::{self, ArchiveWriter, Description, Omissions, archiver::Archiver},
+    monitor::inventory,
+};
+
+/// Nodes whose machines a backup contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Nodes {
+    /// All members of the cluster.
+    All,
+    /// The nodes with these ids.
+    Some(BTreeSet<u64>),
+}
+
+/// Default limit of a backup in MiB per second: slightly less than a link with 1 Gbit/s carries, so that other calls still have room.
+pub const DEFAULT_RATE: NonZeroU32 = NonZeroU32::new(105).unwrap();
+
+/// Creates a backup of a running cluster. It contains every write that was acknowledged before the call, and the machines of the nodes.
+/// The nodes send at most `max_rate` MiB per second. Prints the files and machines that the backup
+/// lacks.
+///
+/// # Errors
+///
+/// Returns an error and leaves no file if the cluster has no leader, if a node does not respond, or if the archive cannot be written.
+pub async fn create(
+    folder: &Path,
+    path: &Path,
+    nodes: &Nodes,
+    max_rate: NonZeroU32,
+) -> Result<(), Failure> {
+    let archive = ArchiveWriter::create(path)?;
+    // TCP carries large files with about half the processor time of QUIC.
+    let admin = Admin::preferring(Prefer::Grpc, folder).await?;
+    let mut archive = Archiver::new(archive, max_rate);
+    let written = write_all(&admin, &mut archive, folder, nodes).await;
+    admin.close().await;
+    let (chosen, missing) = match written {
+        Ok(written) => written,
+        Err(error) => {
+            archive.cancel().await;
+            return Err(error);
+        }
+    };
+    let size_bytes = archive.finish().await?;
+    println!(
+        "{} contains the data of the cluster and the machines of the nodes {chosen:?}, in {} MiB",
+        path.display(),
+        size_bytes.div_ceil(1 << 20)
+    );
+    if let Some(missing) = missing {
+        eprintln!("{missing}");
+    }
+    Ok(())
+}
+
+/// Writes the files of an archive. Returns the nodes whose machines it contains, and its omissions.
+async fn write_all(
+    admin: &Admin,
+    archive: &mut Archiver,
+    folder: &Path,
+    nodes: &Nodes,
+) -> Result<(BTreeSet<u64>, Option<String>), Failure> {
+    let members = admin.cluster().await?.list().await?.members;
+    let members = members
+        .iter()
+        .filter(|it| it.status != MemberStatus::Joined);
+    let members: BTreeSet<u64> = members.map(|it| it.id).collect();
+    let chosen = match nodes {
+        Nodes::All => members.clone(),
+        Nodes::Some(chosen) => chosen.clone(),
+    };
+    if let Some(unknown) = chosen.difference(&members).next() {
+        return Err(format!("the cluster has no node {unknown}, but {members:?}").into());
+    }
+    let mut omissions = Omissions::default();
+    write(archive, &mut omissions, None, state(admin).await?).await?;
+    for id in &chosen {
+        let channel = admin.channels.get(id).ok_or_else(|| {
+            format!(
+                "the address of node {id} is not known yet: run `node member ls {}`, and repeat the command",
+                folder.display()
+            )
+        })?;
+        let node = ClusterAdminClient::new(channel.clone());
+        let machines = async {
+            let files = node.back_up(BackupContent::Machines).await?;
+            write(archive, &mut omissions, Some(*id), files).await
+        };
+        machines.await.map_err(|error| {
+            format!("the machines of node {id} cannot be read: {error}\nUse `--nodes` to choose other nodes, or `--nodes none`.")
+        })?;
+    }
+    for id in members.difference(&chosen) {
+        omissions.add(*id, "all machines, because of `--nodes`")?;
+    }
+    add_latecomers(admin, &mut omissions).await?;
+    let added = omissions.added();
+    let size_bytes = added.len() as u64;
+    archive.begin(archive::OMITTED.to_owned()).await?;
+    archive.data(added.into()).await?;
+    archive.end(size_bytes).await?;
+    Ok((chosen, omissions.report()?))
+}
+
+/// Notes the machines that have arrived on a node after the node was copied.
+async fn add_latecomers(admin: &Admin, omissions: &mut Omissions) -> Result<(), Failure> {
+    let copied = omissions.machines()?;
+    let uuids: BTreeSet<_> = copied.values().flatten().map(|it| &it.vm.uuid).collect();
+    for (id, channel) in admin.channels.iter().filter(|it| copied.contains_key(it.0)) {
+        let node = VmsClient::new(channel.clone()).with(patience());
+        for vm in inventory::machines(&node).await {
+            if !uuids.contains(&vm.uuid) {
+                let text = format!(
+                    "the machine {}, which was being moved, created or deleted",
+                    vm.name
+                );
+                omissions.add(*id, &text)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads a backup, and prints its content and the files and machines that it lacks.
+///
+/// # Errors
+///
+/// Returns an error with the problem if the archive is truncated or was changed.
+pub fn verify(path: &Path) -> Result<(), Failure> {
+    let (mut files, mut omissions) = (Vec::new(), Omissions::default());
+    let Description { cluster, created } = archive::read(path, |file, size_bytes, data| {
+        files.push((file.display().to_string(), size_bytes));
+        omissions.note(file, data)
+    })?;
+    let missing = omissions.report()?;
+    let state = match missing {
+        Some(_) => "undamaged, but partial",
+        None => "complete",
+    };
+    println!(
+        "The backup of the cluster {} from {created} is {state}:",
+        OneLine(&cluster)
+    );
+    for (file, size_bytes) in files {
+        println!("{size_bytes:>15} bytes  {file}");
+    }
+    if let Some(missing) = missing {
+        println!("{missing}");
+    }
+    Ok(())
+}
+
+/// Asks the leader for the replicated data. During an election, waits for the next leader.
+async fn state(admin: &Admin) -> Result<Streaming<BackUpResponse>, Failure> {
+    let began = Instant::now();
+    loop {
+        let leader = admin.cluster().await?.list().await?.leader;
+        let channel = leader.and_then(|it| admin.channels.get(&it));
+        let asked = match channel {
+            Some(channel) => {
+                let leader = ClusterAdminClient::new(channel.clone());
+                leader.back_up(BackupContent::State).await
+            }
+            None => Err(Status::unavailable(
+                "the cluster has no leader: start its nodes",
+            )),
+        };
+        match asked {
+            Err(status) if status.code() == Code::Unavailable && began.elapsed() < PATIENCE => {
+                tokio::time::sleep(PAUSE).await;
+            }
+            asked => return Ok(asked?),
+        }
+    }
+}
+
+/// Writes the files that a node sends. `node` is its id if the files belong to its machines.
+async fn write(
+    archive: &mut Archiver,
+    omissions: &mut Omissions,
+    node: Option<u64>,
+    mut files: Streaming<BackUpResponse>,
+) -> Result<(), Failure> {
+    let folder = node.map(|id| format!("nodes/{id}/")).unwrap_or_default();
+    let mut path = String::new();
+    while let Some(next) = files.next().await {
+        match next?.part {
+            BackupPart::File(file) => {
+                path = format!("{folder}{}", file.path);
+                archive.begin(path.clone()).await?;
+            }
+            BackupPart::Data(data) => {
+                omissions.note(Path::new(&path), &*data)?;
+                archive.data(data).await?;
+            }
+            BackupPart::End(size_bytes) => archive.end(size_bytes).await?,
+            // The records name these disks too. Nodes send the notice for earlier releases.
+            BackupPart::Notice(text) if text.starts_with("the disk ") => {}
+            BackupPart::Notice(text) => omissions.add(node.unwrap_or_default(), &text)?,
+            BackupPart::Unknown => {
+                return Err("the node has a later release: use its program for the backup".into());
+            }
+        }
+    }
+    Ok(())
+}
+
+const PATIENCE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(100);

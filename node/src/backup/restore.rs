@@ -1,0 +1,164 @@
+//! Command that creates the data folder of a node from a backup.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, restore};
+use blixard_services::data_folder::DataFolder;
+
+use crate::{
+    Failure,
+    admin::recover::alive,
+    archive::{self, Omissions},
+    config::NodeConfig,
+    durable,
+    replica::Kv,
+};
+
+/// Creates the data folder of a node from a backup. The node then is a cluster of its own, which other nodes can join. With `machines_only`,
+/// the node gets only its machines, and can join a running cluster.
+///
+/// # Errors
+///
+/// Returns an error and changes nothing if the backup is damaged, or if the node has data already.
+pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Failure> {
+    let config = NodeConfig::load(file)?;
+    let (id, data) = (config.node.id, &config.node.data);
+    let me = config.members.iter().find(|it| it.id == id);
+    let me = me.ok_or("the configuration file does not list the node itself")?;
+    check_empty(data, machines_only)?;
+    if !machines_only {
+        let members: Vec<_> = config.members.iter().map(|it| (it.id, it.info())).collect();
+        let running = alive(&config, &members).await?;
+        if !running.is_empty() {
+            return Err(format!(
+                "the nodes {running:?} run and have data: to restore only node {id}, use --machines-only; to return the cluster to the backup, stop them first, and move their data folders away; nothing was changed"
+            )
+            .into());
+        }
+    }
+    let is_new = !data.join("identity").exists();
+    let opened = DataFolder::open(data, &config.raft.cluster, id)?;
+    let draft = Draft(data.join(DRAFT));
+    let done = (|| {
+        // An interrupted restore has left the folder. No other restore can use it, because the data folder is locked.
+        match fs::remove_dir_all(&draft.0) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut omissions = Omissions::default();
+        let machines = extract(path, &draft.0, id, &mut omissions)?;
+        let missing = omissions.report()?;
+        if !machines_only {
+            let options = StoreOptions::default().member(&config.raft.cluster, id);
+            let snapshot = SnapshotFile::open(draft.0.join(archive::STATE))?;
+            let raft = draft.0.join("raft");
+            restore(&raft, Kv, &options, &snapshot, me.info())?;
+        }
+        // The data of the engine comes last, because without it the node cannot serve an incomplete folder.
+        for name in ["run", archive::RECORDS, "raft"] {
+            match fs::rename(draft.0.join(name), data.join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        durable::sync(data)?;
+        Ok((machines, missing))
+    })();
+    if done.is_err() && is_new {
+        let _ = fs::remove_file(data.join("identity"));
+    }
+    drop((draft, opened));
+    let (has_machines, missing) = done?;
+    if let Some(missing) = missing {
+        eprintln!("{missing}\n");
+    }
+    let machines = if has_machines {
+        "Its machines are stopped. Start them after you have checked that they do not run on another node."
+    } else {
+        "The backup contains no machines of this node."
+    };
+    let file = file.display();
+    if machines_only {
+        println!(
+            "Node {id} can join the cluster. {machines}\n  node run {file}\n  node member replace FOLDER {id}     # or `member add`, if the cluster does not know the node"
+        );
+    } else {
+        println!(
+            "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  node run {file}\nThen start the other nodes with empty data folders, and add each of them:\n  node member add FOLDER ID\nPeers that were removed after the backup have their roles again: see `node member ls FOLDER`. Tokens that were used or revoked since then work again: see `node token FOLDER --list`."
+        );
+    }
+    println!(
+        "FOLDER is the folder with the keys of an administrator, such as the one that `node init` has created."
+    );
+    Ok(())
+}
+
+/// Extracts the replicated data and the machines of a node. Returns whether the backup contains machines of this node.
+fn extract(path: &Path, to: &Path, id: u64, omissions: &mut Omissions) -> io::Result<bool> {
+    let own = PathBuf::from(format!("nodes/{id}"));
+    let mut has_machines = false;
+    archive::read(path, |file, _, data| {
+        let name = match file.strip_prefix(&own) {
+            Ok(name) => name,
+            Err(_) if file == Path::new(archive::STATE) => file,
+            Err(_) if file == Path::new(archive::OMITTED) => return omissions.note(file, data),
+            Err(_) => return Ok(()),
+        };
+        has_machines |= name != file;
+        let place = to.join(name);
+        let failed = |error: io::Error| {
+            io::Error::new(error.kind(), format!("{}: {error}", place.display()))
+        };
+        durable::create_folder(place.parent().unwrap_or(to)).map_err(failed)?;
+        let mut options = fs::File::options();
+        options.write(true).create_new(true);
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut out = options.open(&place).map_err(failed)?;
+        io::copy(data, &mut out).map_err(failed)?;
+        durable::sync(&place).map_err(failed)?;
+        omissions.note(file, fs::File::open(&place).map_err(failed)?)
+    })?;
+    Ok(has_machines)
+}
+
+/// Checks that a data folder is new. An interrupted restore may have left files.
+fn check_empty(data: &Path, machines_only: bool) -> Result<(), Failure> {
+    let files = match fs::read_dir(data) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        files => files?,
+    };
+    for file in files {
+        let name = file?.file_name();
+        // `node join` creates the file `joining`, with which the node becomes a member at its first start.
+        let is_new = name == "joining" && machines_only;
+        if !is_new
+            && !["identity", "lost+found", DRAFT]
+                .iter()
+                .any(|it| name == *it)
+        {
+            return Err(format!(
+                "{} contains data ({}): move it away, or use the configuration of a new node; nothing was changed",
+                data.display(),
+                name.display()
+            )
+            .into());
+        }
+    }
+    Ok(())
+}
+
+/// Folder that is deleted on drop.
+struct Draft(PathBuf);
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Folder for the files until all of them were checked.
+const DRAFT: &str = "restore.new";

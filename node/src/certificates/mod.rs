@@ -1,0 +1,7 @@
+//! The authority of a cluster, and the keys and certificates of nodes and clients.
+
+pub mod authority;
+mod identity;
+mod x509;
+
+pub use identity::{Renewal, Renewed, create, renew};

@@ -1,0 +1,386 @@
+//! [`Gate`]: the layer that checks calls against the roles in the access file and those that the cluster has assigned. It lets the holders
+//! of join tokens call `Join`, and nothing else.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    fs,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError, RwLock},
+};
+
+use blixard_rpc::{
+    Dispatch, Layer, Peer, Result, Status,
+    call::{KeyId, Request, Response, Standing},
+    codec::Codec,
+    method::{MethodDescriptor, ServiceDescriptor},
+};
+use blixard_services::auth::{Access, Guarded, Peers, Policy, Role};
+use serde::Deserialize;
+use toml::Value;
+
+use super::{
+    admission::{Admission, ISSUER, Record, USED},
+    token::hex,
+};
+use crate::{Failure, quoted::quoted};
+
+/// Layer that checks calls, like [`Access`], with the roles from two sources:
+///
+/// - the access file of this node;
+/// - the [`Admission`] of the cluster. A peer that the cluster has removed has no role, even if the file lists it. For all other peers, the
+///   file takes precedence.
+///
+/// A caller with the key of a join token may call `Join`. It counts as a guest in the limits of the server. All other unknown callers are
+/// denied and disconnected, so that an invalid token costs the server no more than any unknown caller.
+#[derive(Clone, Debug)]
+pub struct Gate(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    access: Access,
+    roles: Mutex<Sources>,
+    /// Keys that may call `Join`.
+    tokens: RwLock<BTreeSet<String>>,
+}
+
+#[derive(Debug, Default)]
+struct Sources {
+    /// Last valid content of the access file.
+    file: String,
+    admission: Admission,
+    /// Nodes that only another member has named, by their keys.
+    introduced: BTreeMap<String, Record>,
+    /// Roles that result from the other fields.
+    peers: Peers,
+}
+
+impl Gate {
+    /// Creates the layer with the roles in this file.
+    ///
+    /// # Errors
+    ///
+    /// Returns the mistakes in the file.
+    pub fn open(file: &Path, policy: Policy) -> Result<Self, Failure> {
+        let (text, peers) = read(file)?;
+        Ok(Self(Arc::new(Inner {
+            access: Access::new(peers.clone(), policy),
+            roles: Mutex::new(Sources {
+                file: text,
+                peers,
+                ..Sources::default()
+            }),
+            tokens: RwLock::default(),
+        })))
+    }
+
+    /// Returns the roles for operations that are not calls.
+    #[must_use]
+    pub fn access(&self) -> &Access {
+        &self.0.access
+    }
+
+    /// Reads the access file.
+    ///
+    /// # Errors
+    ///
+    /// Returns the mistakes in the file.
+    pub fn check(file: &Path) -> Result<String, Failure> {
+        read(file).map(|(text, _)| text)
+    }
+
+    /// Applies the content of the access file, which [`check`](Self::check) has returned.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no peer would have a role. The previous roles stay valid.
+    pub fn set_file(&self, text: String) -> Result<(), Failure> {
+        self.change(|roles| roles.file = text)
+    }
+
+    /// Applies the admission of the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no peer would have a role. The previous roles stay valid.
+    pub fn set_admission(&self, admission: Admission) -> Result<(), Failure> {
+        self.change(|roles| roles.admission = admission)
+    }
+
+    /// Gives a node its role before the admission of the cluster does. The node has the role until [`retain`](Self::retain) removes it.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the roles are not valid.
+    pub fn introduce(&self, id: u64, key: &str) -> Result<()> {
+        let node = Record::new(key).with("name", format!("node-{id}"));
+        let node = node.with("role", Role::Node).with("id", id);
+        self.change(|roles| {
+            roles.introduced.insert(key.to_lowercase(), node);
+        })
+        .map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// Returns whether nodes have a role only because of [`introduce`](Self::introduce).
+    #[must_use]
+    pub fn has_introduced(&self) -> bool {
+        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        !roles.introduced.is_empty()
+    }
+
+    /// Removes the roles that [`introduce`](Self::introduce) has given, except for members of the cluster that have no other role. Returns
+    /// the ids of the nodes that are not members. `is_member` receives the id and the key of a node.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the roles are not valid.
+    pub fn retain(&self, is_member: impl Fn(u64, &str) -> bool) -> Result<Vec<u64>> {
+        let mut strangers = Vec::new();
+        self.change(|roles| {
+            let Sources {
+                admission,
+                introduced,
+                ..
+            } = roles;
+            introduced.retain(|key, node| {
+                let id = node.id().unwrap_or_default();
+                let is_member = is_member(id, key);
+                if !is_member {
+                    strangers.push(id);
+                }
+                is_member && admission.peer(key).is_none()
+            });
+        })
+        .map_err(|error| Status::internal(error.to_string()))?;
+        Ok(strangers)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Sources)) -> Result<(), Failure> {
+        let mut roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut roles);
+        roles.peers = Peers::parse(&roles.merged(true)?, "the roles of the cluster")?;
+        // The access files of the nodes can differ. A token works on the nodes on which its issuer
+        // could create it now.
+        let tokens = roles
+            .admission
+            .tokens()
+            .filter(|it| it.get(ISSUER).is_none_or(|it| roles.is_admin(it)));
+        let keys = tokens.flat_map(|it| it.get(USED).into_iter().chain([it.key()]));
+        let keys = keys.filter(|it| !roles.admission.is_removed(it));
+        *self
+            .0
+            .tokens
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = keys.map(str::to_owned).collect();
+        self.0.access.replace(roles.peers.clone());
+        Ok(())
+    }
+
+    /// Returns the key to which the roles of a caller belong. A certificate can prove two keys.
+    pub(crate) fn key_of(&self, peer: &Peer) -> Option<String> {
+        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = KeyId::of(peer).min_by_key(|key| roles.peers.of_id(key).is_none());
+        key.map(|key| key.to_string())
+    }
+
+    /// Returns the access file for a new node. It lacks the clients that have joined, because the
+    /// file would still list them after their removal.
+    pub(crate) fn file_for_node(&self) -> Result<String, Failure> {
+        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        roles.merged(false)
+    }
+
+    /// Returns all roles in the format of the access file.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the access file is invalid.
+    pub fn text(&self) -> Result<String, Failure> {
+        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        roles.merged(true)
+    }
+
+    /// Returns the public key of a caller if it is the key of a token, or has joined with a token.
+    #[must_use]
+    pub fn token(&self, peer: &Peer) -> Option<String> {
+        let Peer::Key(key) = peer else {
+            return None;
+        };
+        let key = hex(key);
+        let tokens = self.0.tokens.read().unwrap_or_else(PoisonError::into_inner);
+        tokens.contains(&key).then_some(key)
+    }
+}
+
+impl Sources {
+    fn is_admin(&self, key: &str) -> bool {
+        let roles = key.parse().ok().and_then(|key| self.peers.of_id(&key));
+        roles.is_some_and(|it| it.covers(Role::Admin))
+    }
+
+    /// Returns the roles from both sources, in the format of the access file.
+    fn merged(&self, with_joined_clients: bool) -> Result<String, Failure> {
+        let File { mut peers } = toml::from_str(&self.file)?;
+        let key = |peer: &toml::Table| {
+            let key = peer.get("key").and_then(Value::as_str);
+            key.unwrap_or_default().to_lowercase()
+        };
+        let removed: BTreeSet<&str> = self.admission.removed().map(Record::key).collect();
+        peers.retain(|_, peer| !removed.contains(key(peer).as_str()));
+        let listed: BTreeSet<String> = peers.values().map(key).collect();
+        let introduced = self.introduced.values();
+        let introduced = introduced
+            .filter(|it| !removed.contains(it.key()) && self.admission.peer(it.key()).is_none());
+        let joined = self
+            .admission
+            .peers()
+            .filter(|it| with_joined_clients || it.role() == Some(Role::Node));
+        for peer in joined.chain(introduced) {
+            let Some(role) = peer.role().filter(|_| !listed.contains(peer.key())) else {
+                continue;
+            };
+            let mut name = peer.name().to_owned();
+            while peers.contains_key(&name) {
+                name.push_str(" (joined)");
+            }
+            let roles = Value::Array(vec![role.name().into()]);
+            let fields = [("key", peer.key().into()), ("roles", roles)];
+            let fields = fields.map(|(name, value)| (name.to_owned(), value));
+            peers.insert(name, fields.into_iter().collect());
+        }
+        let mut text = String::new();
+        for (name, peer) in peers {
+            writeln!(text, "[peers.{}]", quoted(&name))?;
+            for (field, value) in peer {
+                writeln!(text, "{} = {}", quoted(&field), written(&value))?;
+            }
+        }
+        Ok(text)
+    }
+}
+
+/// The access file. [`Peers`] checks its content.
+#[derive(Deserialize)]
+struct File {
+    peers: BTreeMap<String, toml::Table>,
+}
+
+fn read(file: &Path) -> Result<(String, Peers), Failure> {
+    let name = file.display().to_string();
+    let text =
+        fs::read_to_string(file).map_err(|error| format!("{name}: it cannot be read: {error}"))?;
+    let peers = Peers::parse(&text, &name)?;
+    Ok((text, peers))
+}
+
+/// Writes a value of the access file, which contains texts and lists of texts.
+fn written(value: &Value) -> String {
+    match value {
+        Value::Array(values) => {
+            let values: Vec<String> = values.iter().map(written).collect();
+            format!("[{}]", values.join(", "))
+        }
+        other => quoted(other.as_str().unwrap_or_default()),
+    }
+}
+
+impl Layer for Gate {
+    type Dispatch<D: Dispatch> = Gated<D>;
+
+    fn layer<D: Dispatch>(&self, inner: D) -> Gated<D> {
+        let inner = Arc::new(inner);
+        Gated {
+            guarded: self.0.access.layer(Arc::clone(&inner)),
+            inner,
+            gate: self.clone(),
+        }
+    }
+
+    fn standing(&self, peer: &Peer) -> Option<Standing> {
+        let standing = self.0.access.standing(peer);
+        let has_token = standing == Some(Standing::Unknown) && self.token(peer).is_some();
+        if has_token {
+            Some(Standing::Guest)
+        } else {
+            standing
+        }
+    }
+
+    fn permits(&self, peer: &Peer, path: &str) -> bool {
+        self.0.access.permits(peer, path) || (path == JOIN && self.token(peer).is_some())
+    }
+}
+
+/// Dispatch that requires a role for each call, except for calls of `Join` with a token.
+#[derive(Clone, Debug)]
+pub struct Gated<D> {
+    guarded: Guarded<Arc<D>>,
+    inner: Arc<D>,
+    gate: Gate,
+}
+
+impl<D: Dispatch> Dispatch for Gated<D> {
+    async fn dispatch(&self, request: Request) -> Result<Response> {
+        if request.method.path() == JOIN && self.gate.token(&request.peer).is_some() {
+            return self.inner.dispatch(request).await;
+        }
+        self.guarded.dispatch(request).await
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        self.inner.codec(service)
+    }
+
+    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
+        self.inner.resolve(path)
+    }
+}
+
+const JOIN: &str = "/blixard.cluster.v1.ClusterService/Join";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the names and roles of the keys 1 to 4.
+    fn roles(file: &str, admission: Admission) -> Vec<Option<(String, Vec<Role>)>> {
+        let sources = Sources {
+            file: file.to_owned(),
+            admission,
+            ..Sources::default()
+        };
+        let peers = Peers::parse(&sources.merged(true).unwrap(), "merged").unwrap();
+        let of = |key| peers.of(&[key; 32]).cloned();
+        (1..=4)
+            .map(|key| of(key).map(|it| (it.name, it.roles)))
+            .collect()
+    }
+
+    fn key(byte: u8) -> String {
+        hex(&[byte; 32])
+    }
+
+    #[test]
+    fn the_cluster_adds_and_removes_roles_beside_the_file() {
+        let file = format!(
+            "[peers.'a \"b\" \\']\nkey = '{}'\nroles = ['admin', 'viewer']\n[peers.node-2]\nkey = '{}'\nroles = ['node']",
+            key(1),
+            key(2).to_uppercase()
+        );
+        let ada = || Some(("a \"b\" \\".to_owned(), vec![Role::Admin, Role::Viewer]));
+        let node = |name: &str| Some((name.to_owned(), vec![Role::Node]));
+        let mut admission = Admission::default();
+        assert_eq!(
+            roles(&file, admission.clone()),
+            [ada(), node("node-2"), None, None]
+        );
+
+        admission.remove(Record::new(&key(2)).with("id", 2));
+        let peer = |of, id| Record::new(&key(of)).with("id", id).with("role", "node");
+        admission.set_peer(peer(3, 2).with("name", "node-2"));
+        // The file takes precedence over the cluster for a peer that is in both.
+        admission.set_peer(peer(1, 7));
+        admission.set_peer(peer(4, 8).with("role", "role of a later release"));
+        assert_eq!(roles(&file, admission), [ada(), None, node("node-2"), None]);
+    }
+}

@@ -1,0 +1,771 @@
+//! [`ClusterHost`]: lists and changes the members of the cluster, and admits nodes and clients with tokens.
+
+use std::{
+    fmt, fs,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use blixard_raft_transport::{Transport, openraft::MemberInfo};
+use blixard_rpc::{
+    CallOptions, Code, Context, Dispatch, Layer as _, Peer, Result, Status, Streaming,
+    call::{Request, Response, Standing},
+    codec::Codec,
+    method::{MethodDescriptor, ServiceDescriptor},
+    status::OneLine,
+};
+use blixard_services::{
+    cluster::{
+        AddResponse, BackUpResponse, BackupContent, ClusterAdmin, ClusterAdminClient,
+        ClusterAdminServer, CreateTokenResponse, ForwardResponse, JoinResponse, ListResponse,
+        NewMember, NewPeer, NewToken, Operation, Outcome, RemoveResponse, ReplaceResponse,
+        RevokeResponse, TokenRecord, TokenUse, TransferResponse,
+    },
+    node::{NodeHealth as _, NodeHealthClient},
+    status::ClusterSource as _,
+    vm::{Qemu, VmHost},
+};
+use tokio::time::sleep;
+
+use super::{
+    admission::{Admission, REPLACES, Record},
+    admission_store::AdmissionStore,
+    directory::Directory,
+    gate::Gate,
+    peers,
+    token::Token,
+    tokens::{self, TokenInfo, Tokens, TokensClient},
+};
+use crate::{
+    archive::{
+        self,
+        provide::{self, Provided},
+    },
+    certificates::authority::KEY_FILE,
+    config::MemberSettings,
+    replica::{Members, Replica},
+};
+
+/// Implementation of the cluster service on a node.
+///
+/// The leader performs all operations, and the other members forward them. An operation that has begun continues if its caller disconnects,
+/// so that it is not left half done. If the leader fails, the same operation can be repeated.
+#[derive(Clone)]
+pub struct ClusterHost(
+    Arc<Parts>,
+    /// Key of the client for which this clone performs a call, if it is known.
+    Option<String>,
+);
+
+/// Parts of a node that the cluster service uses.
+pub struct Parts {
+    /// Replica of the node.
+    pub replica: Arc<Replica>,
+    /// Status of the cluster.
+    pub status: Members,
+    /// Transport for calls to other members.
+    pub transport: Transport,
+    /// Members and channels to them.
+    pub directory: Directory,
+    /// Roles of the peers on this node.
+    pub gate: Gate,
+    /// Peers and tokens of the cluster.
+    pub admissions: AdmissionStore,
+    /// Folder with the key of the cluster's authority.
+    pub authority: PathBuf,
+    /// Machines of this node.
+    pub machines: Option<VmHost<Qemu>>,
+    /// Whether the node is configured to run machines.
+    pub runs_machines: bool,
+    /// Folder for copies of machines while they are sent. Its content is deleted when the node starts.
+    pub copies: PathBuf,
+}
+
+impl ClusterHost {
+    /// Creates the service.
+    #[must_use]
+    pub fn new(parts: Parts) -> Self {
+        // Fails if no backup was interrupted.
+        let _ = fs::remove_dir_all(&parts.copies);
+        Self(Arc::new(parts), None)
+    }
+
+    fn called_by(&self, caller: Option<String>) -> Self {
+        Self(Arc::clone(&self.0), caller)
+    }
+
+    fn caller(&self) -> Option<&str> {
+        self.1.as_deref()
+    }
+
+    /// Calls `attempt` with the id of the leader. During an election, waits for the new leader.
+    async fn on_leader<T, F: Future<Output = Result<T>>>(
+        &self,
+        attempt: impl Fn(u64) -> F,
+    ) -> Result<T> {
+        let give_up = Instant::now() + ELECTION_PATIENCE;
+        loop {
+            let done = match self.0.status.leader() {
+                Some(id) => attempt(id).await,
+                None => Err(self.no_leader()),
+            };
+            match done {
+                Err(status) if status.code() == Code::Unavailable && Instant::now() < give_up => {}
+                done => return done,
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Performs an operation on the leader.
+    async fn perform(&self, operation: Operation) -> Result<Outcome> {
+        let operation = &operation;
+        let done = self.on_leader(|leader| async move {
+            match leader == self.id() {
+                true => self.lead(operation.clone()).await,
+                false => self.ask(leader, operation.clone()).await,
+            }
+        });
+        match done.await {
+            // The leader has removed this member, and its role, before it could answer.
+            Err(status)
+                if status.code() == Code::PermissionDenied
+                    && status.message() != CALLER_REMOVED
+                    && *operation == Operation::Remove(self.id()) =>
+            {
+                Ok(Outcome::Done(true))
+            }
+            done => done,
+        }
+    }
+
+    /// Revokes a token on the leader, or lists all tokens.
+    async fn tokens(&self, revoke: Option<String>) -> Result<Vec<TokenInfo>> {
+        let revoke = &revoke;
+        let done = self.on_leader(|leader| async move {
+            if leader == self.id() {
+                return Tokens::forward(self, revoke.clone()).await;
+            }
+            let leader = TokensClient::new(self.0.directory.channel(leader)?);
+            leader.forward(revoke.clone()).await
+        });
+        done.await
+    }
+
+    async fn ask(&self, leader: u64, operation: Operation) -> Result<Outcome> {
+        let mut leader = ClusterAdminClient::new(self.0.directory.channel(leader)?);
+        if let Some(caller) = self.caller() {
+            leader = leader.with(CallOptions::new().metadata(CALLER, caller));
+        }
+        let cx = Context::with_deadline(OPERATION_DEADLINE);
+        Ok(leader.forward(&cx, operation).await?.outcome)
+    }
+
+    /// Performs an operation on this member, which is the leader.
+    async fn lead(&self, operation: Operation) -> Result<Outcome> {
+        // The member that has checked the caller's role may not know the latest removals.
+        if let Some(caller) = self.caller()
+            && operation != Operation::List
+            && self.0.admissions.current().await?.is_removed(caller)
+        {
+            return Err(Status::permission_denied(CALLER_REMOVED));
+        }
+        let host = self.clone();
+        let work = tokio::spawn(async move {
+            let done = match operation {
+                Operation::List => return Ok(Outcome::List(host.members().await?)),
+                Operation::CreateToken(token) => {
+                    let expires_at = host.store_token(&token).await?;
+                    return Ok(Outcome::Token(expires_at));
+                }
+                Operation::Join(token) => return Ok(Outcome::Joined(host.admit(token).await?)),
+                Operation::Enter(id) => host.enter(id).await?,
+                Operation::Add(member) => host.add_member(&member).await?,
+                Operation::Remove(id) => host.remove_member(id).await?,
+                Operation::Replace(id) => host.replace_member(id).await?,
+                Operation::Transfer(id) => host.transfer_to(id).await?,
+                Operation::Revoke(client) => host.revoke_client(&client).await?,
+                Operation::Unknown => {
+                    return Err(Status::unimplemented(
+                        "the leader does not know this operation: install the same release on all nodes",
+                    ));
+                }
+            };
+            Ok(Outcome::Done(done))
+        });
+        let done = work.await;
+        done.map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    fn id(&self) -> u64 {
+        self.0.transport.id()
+    }
+
+    fn no_leader(&self) -> Status {
+        let members = self.0.directory.members();
+        let members: Vec<u64> = members.iter().map(|it| it.id).collect();
+        Status::unavailable(format!(
+            "the cluster has no leader: a majority of the members {members:?} must run and reach each other; if a majority is lost for ever, use `node recover`"
+        ))
+    }
+
+    async fn members(&self) -> Result<ListResponse> {
+        let admission = self.0.admissions.local().await?;
+        let members = self.0.directory.members();
+        let standings = self.0.replica.membership().members();
+        let status = self.0.status.cluster()?;
+        Ok(peers::response(&admission, &members, &standings, &status))
+    }
+
+    /// Returns the current member with this id, but not a node that has joined and is not a member yet.
+    fn member(&self, id: u64) -> Option<MemberSettings> {
+        let members = self.0.replica.membership().members();
+        members.get(&id)?;
+        self.0.directory.member(id).ok()
+    }
+
+    fn is_voter(&self, id: u64) -> bool {
+        let members = self.0.replica.membership().members();
+        members.get(&id).is_some_and(|it| it.is_voter)
+    }
+
+    /// Adds a node that has joined with a token.
+    async fn enter(&self, id: u64) -> Result<bool> {
+        let admission = self.0.admissions.current().await?;
+        let Some(joined) = admission.node(id) else {
+            if self.member(id).is_some() {
+                return Ok(false);
+            }
+            return Err(Status::not_found(format!(
+                "no node with the id {id} has joined: create a token with `node token --role node --id {id}`, and use it on the node with `node join`"
+            )));
+        };
+        let info = peers::info(joined);
+        let is_new = match self.member(id) {
+            Some(member) if member.key.to_string() == joined.key() => {
+                let is_new = !self.is_voter(id);
+                if is_new {
+                    self.0.replica.membership().add(id, info).await?;
+                }
+                is_new
+            }
+            Some(_) if joined.get(REPLACES).is_some() => {
+                self.0.replica.membership().replace(id, info).await?;
+                true
+            }
+            Some(_) => return Err(peers::in_use(id)),
+            None => {
+                self.0.replica.membership().add(id, info).await?;
+                true
+            }
+        };
+        // Also completes a replacement that was interrupted here.
+        let is_admitted = self.0.admissions.change(|admission| {
+            let Some(joined) = admission.peer(joined.key()).cloned() else {
+                return Ok(false);
+            };
+            if joined.get(REPLACES).is_some() {
+                for key in admission
+                    .keys_of_node(id)
+                    .iter()
+                    .filter(|it| !joined.has_key(it))
+                {
+                    admission.remove_node(id, key);
+                }
+                admission.set_peer(joined.with(REPLACES, "").with("id", id));
+            }
+            Ok(true)
+        });
+        if !is_admitted.await? {
+            self.0.replica.membership().remove(id).await?;
+            return Err(removed_meanwhile(id));
+        }
+        Ok(is_new)
+    }
+
+    /// Adds a node. If the caller describes the node, it needs no token. Such a node gets its role
+    /// after it has become a voter, so that a failed call grants nothing.
+    async fn add_member(&self, new: &NewMember) -> Result<bool> {
+        let admission = self.0.admissions.current().await?;
+        let id = new.id;
+        let Some(node) = self.without_token(new, &admission)? else {
+            return self.enter(id).await;
+        };
+        let (membership, is_new) = (self.0.replica.membership(), !self.is_voter(id));
+        if let Err(status) = membership.add(id, peers::info(&node)).await {
+            // A learner would receive the data of the cluster. `ABORTED` means that another call
+            // may still be adding it.
+            if admission.is_removed(node.key())
+                && status.code() != Code::Aborted
+                && !self.is_voter(id)
+                && let Err(error) = membership.remove(id).await
+            {
+                tracing::warn!(member = id, error = %OneLine(&error), "a removed node may still be a learner");
+            }
+            return Err(status);
+        }
+        let granted = self.0.admissions.change(|admission| {
+            self.member(id).ok_or_else(|| removed_meanwhile(id))?;
+            admission.set_peer(node);
+            Ok(is_new)
+        });
+        granted.await
+    }
+
+    /// Returns the record for a node that `Add` has to admit, or `None` if there is no such node.
+    fn without_token(&self, new: &NewMember, admission: &Admission) -> Result<Option<Record>> {
+        let (id, member) = (new.id, self.member(new.id));
+        let joined = admission.node(id);
+        if !new.key.is_empty() {
+            let node = peers::node(new)?;
+            // The admission would end the removal, so that the access files would count again.
+            if (admission.removed()).any(|it| it.has_key(node.key()) && it.id().is_none()) {
+                return Err(Status::failed_precondition(
+                    "this key was revoked: give the node a new key",
+                ));
+            }
+            let holder = member.map(|it| it.key.to_string());
+            let holder = holder.as_deref().or_else(|| joined.map(Record::key));
+            if holder.is_some_and(|key| !node.has_key(key)) {
+                return Err(peers::in_use(id));
+            }
+            return Ok(joined.is_none().then_some(node));
+        }
+        if joined.is_some() {
+            return Ok(None);
+        }
+        if let Some(member) = member {
+            // An earlier call may have been interrupted.
+            let standing = self.0.gate.standing(&Peer::Key(*member.key.as_bytes()));
+            let is_done = self.is_voter(id) && standing == Some(Standing::Node);
+            return (!is_done)
+                .then(|| peers::node(&peers::described(&member)))
+                .transpose();
+        }
+        // The node is one of those with which the cluster began. The configuration file counts only
+        // if the cluster knows no later key for the id.
+        let Some(configured) = self.0.directory.configured(id) else {
+            return Ok(None);
+        };
+        let node = peers::node(&peers::described(configured))?;
+        let last = admission.removed().filter(|it| it.id() == Some(id)).last();
+        if last.map_or_else(
+            || admission.is_removed(node.key()),
+            |it| !it.has_key(node.key()),
+        ) {
+            return Err(Status::failed_precondition(format!(
+                "the key of node {id} in the configuration file was revoked: create a token with `node token --role node --id {id}`, and use it on the node with `node join`"
+            )));
+        }
+        Ok(Some(node))
+    }
+
+    /// Removes a node, and all nodes that have joined to replace it.
+    async fn remove_member(&self, id: u64) -> Result<bool> {
+        // Confirms that this member leads, and so knows the current members.
+        self.0.admissions.current().await?;
+        let member = self.member(id);
+        if member.is_some() {
+            if id == self.id() {
+                self.hand_over().await?;
+                return Err(Status::unavailable("another member becomes the leader"));
+            }
+            self.0.replica.membership().remove(id).await?;
+        }
+        let changed = self.0.admissions.change(|admission| {
+            let mut keys = admission.keys_of_node(id);
+            // If an earlier attempt was interrupted, only the role is left.
+            let configured = self.0.directory.configured(id).filter(|_| keys.is_empty());
+            keys.extend(member.as_ref().or(configured).map(|it| it.key.to_string()));
+            let mut changed = member.is_some();
+            for key in keys {
+                changed |= admission.remove_node(id, &key);
+            }
+            Ok(changed)
+        });
+        changed.await
+    }
+
+    /// Transfers the leadership to the voter with the longest log.
+    async fn hand_over(&self) -> Result<()> {
+        let replicas = self.0.status.raft()?.replicas;
+        let voters = replicas.iter().filter(|it| self.is_voter(it.id));
+        let next = voters.max_by_key(|it| it.matched_index).map(|it| it.id);
+        let next = next.ok_or_else(|| {
+            Status::failed_precondition(format!(
+                "node {} is the only voter of the cluster: add another node first",
+                self.id()
+            ))
+        })?;
+        self.transfer_to(next).await.map(drop)
+    }
+
+    async fn replace_member(&self, id: u64) -> Result<bool> {
+        if self.member(id).is_none() {
+            return Err(no_member(id));
+        }
+        if id == self.id() {
+            // The leader has its data.
+            return Ok(false);
+        }
+        let health = NodeHealthClient::new(self.0.directory.channel(id)?);
+        let options = CallOptions::new().deadline(PING_DEADLINE);
+        match health.with(options).check().await {
+            // A node without data may not know this one yet.
+            Err(status) if status.code() != Code::PermissionDenied => {
+                return Err(Status::failed_precondition(format!(
+                    "node {id} does not respond: start it with an empty data folder, or replace it by another machine with a token for its id: {status}"
+                )));
+            }
+            _ => {}
+        }
+        let store = |host: &Self| {
+            let members = host.0.replica.membership().members();
+            members.get(&id).and_then(|it| it.info.store())
+        };
+        // An interrupted attempt leaves a learner that has the new folder already.
+        let (before, was_voter) = (store(self), self.is_voter(id));
+        // The member runs where it did before, but with another folder.
+        let info = MemberInfo::default();
+        self.0.replica.membership().replace(id, info).await?;
+        Ok(store(self) != before || !was_voter)
+    }
+
+    async fn transfer_to(&self, id: u64) -> Result<bool> {
+        if id == self.id() {
+            return Ok(false);
+        }
+        if self.member(id).is_none() {
+            return Err(no_member(id));
+        }
+        if !self.is_voter(id) {
+            return Err(Status::failed_precondition(format!(
+                "node {id} is a learner: it can lead after it has received the log and become a voter"
+            )));
+        }
+        self.0.replica.membership().transfer(id).await?;
+        let leads = async {
+            while self.0.status.leader() != Some(id) {
+                sleep(PAUSE).await;
+            }
+        };
+        let leads = tokio::time::timeout(ELECTION_PATIENCE, leads).await;
+        leads.map_err(|_| {
+            Status::failed_precondition(format!(
+                "node {id} has not become the leader: check that it runs, and that it has received the log"
+            ))
+        })?;
+        Ok(true)
+    }
+
+    async fn revoke_client(&self, client: &str) -> Result<bool> {
+        let members = self.0.directory.members();
+        self.0
+            .admissions
+            .change(|admission| {
+                let known = {
+                    let mut known = admission.peers().chain(admission.removed());
+                    known.find(|it| it.name() == client || it.has_key(client)).cloned()
+                };
+                let record = match known {
+                    Some(record) => record,
+                    None if peers::is_key(client) => Record::new(client),
+                    None => {
+                        return Err(Status::not_found(format!(
+                            "no client {client:?} has joined: use a name or a key that `node member ls` prints, or the key in an access file"
+                        )));
+                    }
+                };
+                let is_member = members.iter().any(|it| record.has_key(&it.key.to_string()));
+                if record.id().is_some() || is_member {
+                    return Err(Status::failed_precondition(format!(
+                        "{client} is a node: remove it with its id"
+                    )));
+                }
+                Ok(admission.remove(record))
+            })
+            .await
+    }
+
+    async fn store_token(&self, token: &TokenRecord) -> Result<std::time::SystemTime> {
+        let members: Vec<u64> = self.0.directory.members().iter().map(|it| it.id).collect();
+        self.0
+            .admissions
+            .add_token_of(self.caller(), token, &members)
+            .await
+    }
+
+    async fn admit(&self, token: TokenUse) -> Result<JoinResponse> {
+        let members = self.0.directory.members();
+        let admitted = self
+            .0
+            .admissions
+            .admit(&token, &members, &self.0.authority)
+            .await?;
+        let mut response = JoinResponse {
+            cluster: self.0.transport.config().cluster.clone(),
+            members: self.members().await?.members,
+            ..admitted
+        };
+        if let Some(node) = &mut response.node {
+            node.access = self
+                .0
+                .gate
+                .file_for_node()
+                .map_err(|error| Status::internal(error.to_string()))?;
+            let key = self.0.authority.join(KEY_FILE);
+            node.authority_key = fs::read_to_string(&key)
+                .map_err(|error| Status::internal(format!("{}: {error}", key.display())))?;
+            self.0.transport.mode().name().clone_into(&mut node.carry);
+            node.election_timeout = Some(self.0.transport.config().election_timeout);
+        }
+        Ok(response)
+    }
+
+    /// Copies the machines of this node, and sends the copy. The files are deleted at once, and remain readable while they are sent.
+    async fn back_up_machines(&self) -> Result<Streaming<BackUpResponse>> {
+        let machines = match &self.0.machines {
+            Some(machines) => machines,
+            None if self.0.runs_machines => {
+                return Err(Status::failed_precondition(
+                    "its machine service is disabled, because a file is damaged: `node status` prints the reason",
+                ));
+            }
+            None => return Ok(Streaming::empty()),
+        };
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let next = NEXT.fetch_add(1, Ordering::Relaxed);
+        let copy = self.0.copies.join(next.to_string());
+        let copied = machines.back_up(&copy).await;
+        let files = copied.and_then(|copied| {
+            let files = Provided::folder(&copy).map_err(|error| {
+                Status::data_loss(format!("the copy of the machines cannot be read: {error}"))
+            })?;
+            Ok((copied, files))
+        });
+        // Both fail if nothing was copied, and the second one also during another backup.
+        let _ = fs::remove_dir_all(&copy);
+        let _ = fs::remove_dir(&self.0.copies);
+        let (copied, files) = files?;
+        let outside = copied.files.iter().map(|file| {
+            format!("the disk {file} is not in the backup, because it is in the folder of images: copy it while its machine is stopped")
+        });
+        let without = copied.without_snapshots.iter().map(|name| {
+            format!("the backup contains the disks of the machine {name}, but not its snapshots, because it runs")
+        });
+        Ok(provide::send(outside.chain(without).collect(), files))
+    }
+
+    async fn done(&self, operation: Operation) -> Result<bool> {
+        match self.perform(operation).await? {
+            Outcome::Done(changed) => Ok(changed),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+impl ClusterAdmin for ClusterHost {
+    async fn list(&self) -> Result<ListResponse> {
+        if self.0.status.leader().is_none() {
+            return self.members().await;
+        }
+        match self.perform(Operation::List).await? {
+            Outcome::List(list) => Ok(list),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn add(&self, member: NewMember) -> Result<AddResponse> {
+        let changed = self.done(Operation::Add(member)).await?;
+        Ok(AddResponse { changed })
+    }
+
+    async fn remove(&self, id: u64) -> Result<RemoveResponse> {
+        let changed = self.done(Operation::Remove(id)).await?;
+        Ok(RemoveResponse { changed })
+    }
+
+    async fn replace(&self, id: u64) -> Result<ReplaceResponse> {
+        let changed = self.done(Operation::Replace(id)).await?;
+        Ok(ReplaceResponse { changed })
+    }
+
+    async fn transfer(&self, id: u64) -> Result<TransferResponse> {
+        let changed = self.done(Operation::Transfer(id)).await?;
+        Ok(TransferResponse { changed })
+    }
+
+    async fn revoke(&self, client: String) -> Result<RevokeResponse> {
+        let changed = self.done(Operation::Revoke(client)).await?;
+        Ok(RevokeResponse { changed })
+    }
+
+    async fn create_token(&self, token: NewToken) -> Result<CreateTokenResponse> {
+        let mut members = self.0.directory.members();
+        // This member comes first, because only its access file may list the issuer.
+        members.sort_by_key(|it| it.id != self.id());
+        let members = members.iter().filter_map(|it| Some((it.key, it.iroh?)));
+        let text = Token::new(members);
+        if text.members.is_empty() {
+            return Err(Status::failed_precondition(
+                "no member serves iroh, over which the holder of a token connects: set mode = \"dual\" on a node",
+            ));
+        }
+        let record = TokenRecord {
+            key: text.secret.public().to_string(),
+            token,
+        };
+        match self.perform(Operation::CreateToken(record)).await? {
+            Outcome::Token(expires_at) => Ok(CreateTokenResponse {
+                token: text.to_string(),
+                expires_at: Some(expires_at),
+            }),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn join(&self, cx: &Context, peer: NewPeer) -> Result<JoinResponse> {
+        // `Gate` admits only callers with a role or with a token.
+        let Some(key) = self.0.gate.token(cx.peer()) else {
+            return Err(Status::permission_denied(
+                "the caller must connect over iroh with the secret key of a token",
+            ));
+        };
+        let token = TokenUse { key, peer };
+        match self.perform(Operation::Join(token)).await? {
+            Outcome::Joined(response) => Ok(response),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn back_up(&self, content: BackupContent) -> Result<Streaming<BackUpResponse>> {
+        match content {
+            BackupContent::State => {
+                let description = archive::describe(&self.0.transport.config().cluster);
+                let state = Provided::state(archive::STATE, self.0.replica.back_up().await?);
+                let description = Provided::text(archive::DESCRIPTION, description);
+                Ok(provide::send(Vec::new(), vec![description, state]))
+            }
+            BackupContent::Machines => self.back_up_machines().await,
+            BackupContent::Unspecified | BackupContent::Other(_) => Err(Status::invalid_argument(
+                "the content of the backup is not set, or this node does not know it",
+            )),
+        }
+    }
+
+    async fn forward(&self, cx: &Context, operation: Operation) -> Result<ForwardResponse> {
+        let enters = matches!(operation, Operation::Enter(_));
+        let members = self.0.transport.members();
+        let sender = members.iter().find(|it| it.is(cx.peer())).map(|it| it.id());
+        // The transport also knows former members from the configuration file. They may only ask
+        // for the members, and complete their own removal.
+        let is_permitted = |id| {
+            self.0.directory.has_id(id)
+                || [Operation::List, Operation::Remove(id)].contains(&operation)
+        };
+        if !enters && !sender.is_some_and(is_permitted) {
+            return Err(Status::permission_denied(
+                "only members of the cluster can forward operations",
+            ));
+        }
+        if matches!(operation, Operation::List) {
+            let outcome = Outcome::List(self.members().await?);
+            return Ok(ForwardResponse { outcome });
+        }
+        if self.0.status.leader() != Some(self.id()) {
+            return Err(Status::unavailable("this member is not the leader"));
+        }
+        let caller = cx.metadata().get(CALLER).filter(|it| peers::is_key(it));
+        let outcome = self
+            .called_by(caller.map(str::to_owned))
+            .lead(operation)
+            .await?;
+        Ok(ForwardResponse { outcome })
+    }
+}
+
+impl Tokens for ClusterHost {
+    async fn list(&self) -> Result<Vec<TokenInfo>> {
+        self.tokens(None).await
+    }
+
+    async fn revoke(&self, id: String) -> Result<TokenInfo> {
+        self.tokens(Some(id)).await?.pop().ok_or_else(unexpected)
+    }
+
+    async fn forward(&self, revoke: Option<String>) -> Result<Vec<TokenInfo>> {
+        let admissions = self.0.admissions.clone();
+        let Some(id) = revoke else {
+            return Ok(tokens::list(&admissions.current().await?));
+        };
+        // A change keeps its turn until it is written, also if the caller disconnects.
+        let work =
+            tokio::spawn(async move { admissions.change(|it| tokens::revoke(it, &id)).await });
+        let revoked = work
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        Ok(vec![revoked?])
+    }
+}
+
+/// Serves [`ClusterAdmin`] with the identity of each caller, which most of its methods do not
+/// receive.
+impl Dispatch for ClusterHost {
+    async fn dispatch(&self, request: Request) -> Result<Response> {
+        let host = self.called_by(self.0.gate.key_of(&request.peer));
+        ClusterAdminServer::new(host).dispatch(request).await
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        ClusterAdminServer::new(self.clone()).codec(service)
+    }
+
+    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
+        ClusterAdminServer::new(self.clone()).resolve(path)
+    }
+}
+
+impl fmt::Debug for ClusterHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterHost")
+            .field("transport", &self.0.transport)
+            .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Parts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Parts").finish_non_exhaustive()
+    }
+}
+
+fn no_member(id: u64) -> Status {
+    Status::not_found(format!(
+        "the cluster has no member {id}: `node member ls` prints the members"
+    ))
+}
+
+fn removed_meanwhile(id: u64) -> Status {
+    Status::aborted(format!("node {id} was removed while it was being added"))
+}
+
+fn unexpected() -> Status {
+    Status::internal(
+        "the leader has answered another question: install the same release on all nodes",
+    )
+}
+
+/// Metadata of `Forward`: the key of the client for which a member forwards an operation.
+const CALLER: &str = "blixard-caller";
+const CALLER_REMOVED: &str = "the cluster has removed the key of the caller";
+/// Maximum time to wait for a new leader.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum duration of an operation on the leader. A new member receives all data of the cluster in this time, or continues in a further
+/// call.
+const OPERATION_DEADLINE: Duration = Duration::from_secs(60);
+const PING_DEADLINE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(50);

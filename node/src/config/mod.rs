@@ -1,0 +1,13 @@
+//! The configuration file of a node. Start with [`NodeConfig`].
+
+pub mod external;
+mod file;
+pub mod log;
+mod rebinding;
+mod settings;
+
+pub(crate) use file::ConfigFile;
+pub(crate) use rebinding::PageSettings;
+pub use settings::{
+    Carry, ImageSettings, MemberSettings, NodeConfig, NodeSettings, RaftSettings, VmSettings,
+};
