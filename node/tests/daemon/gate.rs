@@ -1,7 +1,5 @@
 //! Roles of nodes that only another member has named.
 
-#![allow(clippy::unwrap_used, reason = "tests say where they fail")]
-
 use std::{env, fs, process};
 
 use blixard_node::{

@@ -1,7 +1,5 @@
 //! The authority of a cluster signs certificates, and a node renews its own before it expires.
 
-#![allow(clippy::unwrap_used, reason = "tests say where they fail")]
-
 use std::{
     env, fs,
     os::unix::fs::PermissionsExt as _,

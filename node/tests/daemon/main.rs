@@ -1,11 +1,16 @@
-//! The program `node` as an operator sees it: configuration, log, alerts and status page.
+//! Tests of the node: its files and certificates, and the program `node` as an operator sees it.
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
 mod alerts;
+mod authority;
 mod check;
+mod files;
+mod gate;
+mod hosts;
 mod log;
 mod page;
+mod renewal;
 mod stop;
 
 use std::{

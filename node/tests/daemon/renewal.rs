@@ -1,7 +1,5 @@
 //! A running node renews its certificate, and uses it for new connections.
 
-#![allow(clippy::unwrap_used, reason = "tests say where they fail")]
-
 use std::{env, fs, process, time::Duration};
 
 use blixard_node::{authority::Authority, certificates, init::init, layout::Layout, node::Node};

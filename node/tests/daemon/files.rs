@@ -1,7 +1,5 @@
 //! Other users of the machine cannot access the files of a node.
 
-#![allow(clippy::unwrap_used, reason = "tests say where they fail")]
-
 use std::{env, fs, os::unix::fs::MetadataExt as _, path::Path, process};
 
 use blixard_node::{init::init, node::Node};

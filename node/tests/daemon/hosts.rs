@@ -1,7 +1,5 @@
 //! Nodes on hosts of their own, whose folders were copied there. Addresses of the loopback interface stand for the hosts.
 
-#![allow(clippy::unwrap_used, reason = "tests say where they fail")]
-
 use std::{
     env, fs,
     io::{BufRead as _, BufReader},
@@ -19,6 +17,7 @@ use blixard_node::{
 };
 use blixard_raft_transport::{Member, Network, RaftMessage, Transport, TransportConfig};
 use blixard_rpc::{
+    Context,
     runner::Mode,
     transport::grpc::{ClientTls, GrpcConnector},
 };
@@ -94,7 +93,8 @@ async fn nodes_run_in_copied_folders_and_explain_wrong_names() {
     status::begin(&admin).await.unwrap();
     let channels = Admin::of(&admin).await.unwrap().channels;
     let store = KvClient::new(channels[&1].clone());
-    store.put("a".into(), "b".into()).await.unwrap();
+    let cx = Context::with_deadline(Duration::from_secs(30));
+    store.put(&cx, "a".into(), "b".into()).await.unwrap();
 
     // A member that dials node 2 by a name that is not in its certificate.
     let layout = Layout::open(&admin).unwrap();
