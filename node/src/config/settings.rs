@@ -95,6 +95,7 @@ pub enum Carry {
     /// iroh.
     Iroh,
     /// iroh, with gRPC as a fallback.
+    #[serde(alias = "both")]
     Dual,
 }
 

@@ -385,7 +385,7 @@ impl Node for Replica {
     async fn carry(&self, mode: String) -> Result<(), KvError> {
         let mode = [Mode::Iroh, Mode::Dual, Mode::Grpc]
             .into_iter()
-            .find(|it| it.name() == mode)
+            .find(|it| it.name() == mode || *it == Mode::Dual && mode == "both")
             .ok_or_else(|| Status::invalid_argument(format!("{mode:?} is no mode")))?;
         self.transport.set_mode(mode).map_err(KvError::Other)
     }

@@ -25,6 +25,10 @@ fn mistakes_are_reported_with_file_key_and_cause() {
         right.clone(),
         format!("\u{feff}{right}"),
         right.replace('\n', "\r\n"),
+        right
+            .replace("\"dual\"", "\"both\"")
+            .replace("carry = \"grpc\"", "carry = \"both\""),
+        right.replace("carry = \"grpc\"", "carry = \"dual\""),
     ] {
         assert_eq!(check(valid.as_bytes()), (Some(0), String::new()));
     }

@@ -123,7 +123,10 @@ impl<'m> Section<'m> {
     /// Takes a setting that has one of the values in `all`.
     pub(super) fn one_of<T: Copy>(&mut self, key: &'static str, all: &[(&str, T)]) -> Option<T> {
         self.setting(key, &any_of(all), |text| {
-            let found = all.iter().find(|(name, _)| *name == text);
+            // Modes say `dual` and services say `both`. Each setting accepts either word.
+            let is_both = |word: &str| matches!(word, "dual" | "both");
+            let mut all = all.iter();
+            let found = all.find(|(name, _)| *name == text || is_both(name) && is_both(text));
             found.map(|(_, value)| *value)
         })
     }

@@ -24,6 +24,18 @@ fn wrong(source: &str, environment: &[(&str, &str)], says: &[&str]) {
 }
 
 #[test]
+fn dual_and_both_are_synonyms() {
+    let with = |mode: &str, carry: &str| {
+        let source = format!(
+            "mode = '{mode}'\ngrpc.listen = '127.0.0.1:1'\nmigration.carry = '{carry}'\n\
+             migration.services.'a.B' = {{ carry = '{carry}', prefer = 'grpc' }}"
+        );
+        parse(&source, &[]).unwrap()
+    };
+    assert_eq!(with("both", "dual"), with("dual", "both"));
+}
+
+#[test]
 fn the_documentation_shows_the_defaults() {
     let page = include_str!("../../../docs/runner.toml");
     let shown = parse(page, &[]).unwrap();
