@@ -86,6 +86,15 @@ pub fn introduce(layout: &Layout, transport: &Transport) -> Result<(), Failure> 
 ///
 /// Returns an error if the files or ports cannot be opened.
 pub async fn run(folder: &Path, id: u64) -> Result<(), Failure> {
+    run_with(folder, id, ELECTION_TIMEOUT).await
+}
+
+/// Runs a node with another minimum election timeout, which all members must share.
+///
+/// # Errors
+///
+/// Returns an error if the files or ports cannot be opened.
+pub async fn run_with(folder: &Path, id: u64, election_timeout: Duration) -> Result<(), Failure> {
     let layout = Layout::open(folder)?;
     let me = layout.member(id)?;
 
@@ -94,7 +103,7 @@ pub async fn run(folder: &Path, id: u64) -> Result<(), Failure> {
 
     // The transport, with the members of the cluster.
     let mut config = TransportConfig::new(CLUSTER, id);
-    config.election_timeout = ELECTION_TIMEOUT;
+    config.election_timeout = election_timeout;
     config.snapshot.directory = layout.own(id).join("incoming");
     let transport = Transport::new(config, network)?;
     introduce(&layout, &transport)?;
@@ -129,6 +138,7 @@ const CLUSTER: &str = "example";
 /// Interval between reports of the engine's condition.
 const LOOK: Duration = Duration::from_millis(200);
 /// Minimum election timeout. The maximum is twice as long. A vote is written to disk before it is granted, so the
-/// timeout must be longer than a disk write. Debug builds are slower and use a longer timeout.
-pub const ELECTION_TIMEOUT: Duration =
-    Duration::from_millis(if cfg!(debug_assertions) { 500 } else { 150 });
+/// timeout must be longer than a disk write.
+pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(150);
+/// Minimum election timeout for nodes that share their processors with other work, as in tests.
+pub const LONG_ELECTION_TIMEOUT: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ async fn main() -> Result<(), node::Failure> {
     if let Some(path) = env::var_os("RAFT_CLOCK") {
         tokio::spawn(show_clock(path.into()));
     }
-    node::run(Path::new(folder), id.parse()?).await
+    node::run_with(Path::new(folder), id.parse()?, node::LONG_ELECTION_TIMEOUT).await
 }
 
 /// Writes the wall clock of this process to a file in seconds since 1970, again and again. A test thus sees that the clock has jumped.

@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use blixard_raft_cluster::{api::Node as _, node::ELECTION_TIMEOUT, show::elected};
+use blixard_raft_cluster::{api::Node as _, node::LONG_ELECTION_TIMEOUT, show::elected};
 use blixard_tests::seed::Seed;
 use tokio::time::timeout;
 
@@ -210,4 +210,4 @@ const DOUBT: &str = "may be outdated";
 const COPY: &str = "copy";
 const ASIDE: &str = "aside";
 /// Longer than an election takes, also in debug builds.
-const ELECTION: Duration = ELECTION_TIMEOUT.saturating_mul(10);
+const ELECTION: Duration = LONG_ELECTION_TIMEOUT.saturating_mul(10);
