@@ -4,13 +4,13 @@ use std::{path::PathBuf, process::ExitCode};
 
 use blixard_node::{
     Failure,
-    admin::{member, status},
-    command::NodeCommand,
+    admin::{default_folder, status},
+    command::{MemberCommand, NodeCommand},
     config::log,
     show,
 };
-use blixard_services::cluster::NewMember;
 use clap::{Parser, Subcommand};
+use serde_json::json;
 
 /// A node of a cluster: all Blixard services in one process.
 #[derive(Parser)]
@@ -28,59 +28,16 @@ enum Command {
     /// Prints the status of the nodes
     Status {
         /// Folder that `init` or `join` has created
+        #[arg(default_value_os_t = default_folder())]
         folder: PathBuf,
     },
-    /// Lists and changes the members of the cluster
-    #[command(subcommand)]
-    Member(Member),
-}
-
-#[derive(Subcommand)]
-enum Member {
-    /// Lists the members, and the clients that have joined
-    Ls {
-        /// Folder that `init` or `join` has created
-        folder: PathBuf,
+    /// Lists and changes the members of a cluster
+    Member {
+        #[command(flatten)]
+        command: MemberCommand,
         /// Prints JSON
-        #[arg(long)]
+        #[arg(long, global = true)]
         json: bool,
-    },
-    /// Adds a running node; nodes that have joined with a token add themselves
-    Add {
-        /// Folder that `init` or `join` has created
-        folder: PathBuf,
-        /// Id of the node
-        id: u64,
-        /// Public key of a node that has no token
-        #[arg(long, default_value = "")]
-        key: String,
-        /// Its address for iroh
-        #[arg(long, default_value = "", value_name = "IP:PORT")]
-        iroh: String,
-        /// Its address for gRPC
-        #[arg(long, default_value = "", value_name = "URL")]
-        grpc: String,
-    },
-    /// Removes a node, or the roles of a client
-    Rm {
-        /// Folder that `init` or `join` has created
-        folder: PathBuf,
-        /// Id of the node, or name or key of the client
-        who: String,
-    },
-    /// Replaces a node that has lost its data
-    Replace {
-        /// Folder that `init` or `join` has created
-        folder: PathBuf,
-        /// Id of the node
-        id: u64,
-    },
-    /// Transfers the leadership to a node
-    Lead {
-        /// Folder that `init` or `join` has created
-        folder: PathBuf,
-        /// Id of the node
-        id: u64,
     },
 }
 
@@ -105,33 +62,16 @@ async fn run(command: Option<Command>) -> Result<(), Failure> {
         None => show::run().await,
         Some(Command::Node(command)) => command.run().await,
         Some(Command::Status { folder }) => status::print(&folder).await,
-        Some(Command::Member(command)) => run_member(command).await,
-    }
-}
-
-async fn run_member(command: Member) -> Result<(), Failure> {
-    let done = match command {
-        Member::Ls { folder, json } => member::list(&folder, json).await,
-        Member::Add {
-            folder,
-            id,
-            key,
-            iroh,
-            grpc,
-        } => {
-            let member = NewMember {
-                id,
-                key,
-                iroh,
-                grpc,
-                ..NewMember::default()
-            };
-            member::add(&folder, member).await
+        Some(Command::Member { command, json }) => {
+            let folder = command.folder().unwrap_or_else(default_folder);
+            let is_list = command.is_list();
+            let text = command.run(&folder, json).await?;
+            if json && !is_list {
+                println!("{}", json!({ "result": text }));
+            } else {
+                println!("{}", text.trim_end());
+            }
+            Ok(())
         }
-        Member::Rm { folder, who } => member::remove(&folder, &who).await,
-        Member::Replace { folder, id } => member::replace(&folder, id).await,
-        Member::Lead { folder, id } => member::lead(&folder, id).await,
-    };
-    println!("{}", done?.trim_end());
-    Ok(())
+    }
 }

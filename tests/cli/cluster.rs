@@ -86,6 +86,18 @@ async fn the_store_works_on_every_member() {
         let printed = user.ok(&format!("blixard member {command}")).await;
         assert!(printed.contains(result), "{printed}");
     }
+    for (command, result) in [
+        ("node member lead 2", "node 2 is the leader"),
+        ("node member add demo --json 2 -C missing", "already"),
+        ("member replace demo 2", "nothing was changed"),
+        ("node member -C demo ls", "leader"),
+    ] {
+        let printed = user.ok(&format!("blixard {command}")).await;
+        assert!(printed.contains(result), "{command}: {printed}");
+    }
+    for wrong in ["lead demo", "lead demo 1 2", "rm"] {
+        assert_eq!(user.run(&format!("blixard member {wrong}")).await.0, 2);
+    }
     user.json("blixard member lead 3").await;
     nodes[2].child.kill().await.unwrap();
     assert_eq!(user.ok("blixard kv get b").await, "-1");

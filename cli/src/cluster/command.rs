@@ -2,16 +2,10 @@
 
 use std::path::Path;
 
+use blixard_node::command::MemberCommand;
 use clap::Subcommand;
 
-use super::{
-    image::Image,
-    kv::Kv,
-    member::Member,
-    node::Node,
-    nodes::{ClusterArgs, NodeArgs},
-    vm::Vm,
-};
+use super::{image::Image, kv::Kv, member, node::Node, nodes::NodeArgs, vm::Vm};
 use crate::{error::Result, output::Output};
 
 #[derive(Debug, Subcommand)]
@@ -41,13 +35,7 @@ pub(crate) enum ClusterCommand {
         command: Image,
     },
     /// List and change the members of a cluster
-    #[command(after_help = "Examples:\n  blixard member ls --cluster demo")]
-    Member {
-        #[command(flatten)]
-        scope: ClusterArgs,
-        #[command(subcommand)]
-        command: Member,
-    },
+    Member(MemberCommand),
     /// Read and write the replicated store
     #[command(after_help = "Examples:\n  blixard kv ls --cluster demo")]
     Kv {
@@ -72,7 +60,7 @@ impl ClusterCommand {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
         match self {
             Self::Node { command } => command.run(output).await,
-            Self::Member { scope, command } => command.run(&scope.folder()?, output).await,
+            Self::Member(command) => member::run(command, output).await,
             Self::Vm { scope, command } => {
                 scope
                     .with(output, async |nodes| command.run(nodes).await)

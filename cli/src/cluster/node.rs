@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use blixard_node::command::NodeCommand;
+use blixard_node::command::{MemberCommand, NodeCommand};
 use blixard_services::{
     node::{NodeHealth as _, NodeHealthClient},
     status::{NodeStatus as _, NodeStatusClient},
@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::{
     format::{age, to_json, word},
+    member,
     nodes::{NodeArgs, Nodes, failure},
 };
 use crate::{
@@ -31,6 +32,8 @@ pub(crate) enum Node {
         #[command(flatten)]
         scope: NodeArgs,
     },
+    /// Lists and changes the members of a cluster; the same as `blixard member`
+    Member(MemberCommand),
 }
 
 impl Node {
@@ -40,6 +43,7 @@ impl Node {
                 "this command prints only text; leave out --json",
             )),
             Self::Shared(command) => command.run().await.map_err(failure),
+            Self::Member(command) => member::run(command, output).await,
             Self::Status { folder, mut scope } => {
                 scope.cluster.cluster = folder.or(scope.cluster.cluster);
                 scope.with(output, status).await

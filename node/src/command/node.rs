@@ -11,12 +11,10 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::{
     Failure,
-    admin::{check, init, install, join, member, recover, status},
+    admin::{check, default_folder, init, install, join, member, recover, status},
     backup::{self, Nodes, restore},
     node,
 };
-
-pub use crate::admin::default_folder;
 
 /// Commands that create, run and restore nodes.
 #[derive(Debug, Subcommand)]

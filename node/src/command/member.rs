@@ -1,0 +1,168 @@
+//! [`MemberCommand`]: `node member`, `blixard node member` and `blixard member`.
+
+use std::{
+    fmt::Display,
+    path::{Path, PathBuf},
+    str::FromStr,
+};
+
+use blixard_services::cluster::NewMember;
+use clap::{
+    Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand, error::ErrorKind,
+    value_parser,
+};
+
+use crate::{Failure, admin::member};
+
+/// Lists and changes the members of a cluster
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  blixard member ls demo\n  blixard member ls --cluster demo")]
+pub struct MemberCommand {
+    /// Folder that `init` or `join` has created, unless FOLDER is given [default: $BLIXARD_CLUSTER,
+    /// the current folder, or /etc/blixard/admin]
+    #[arg(
+        short = 'C',
+        long,
+        global = true,
+        value_name = "FOLDER",
+        help_heading = "Cluster"
+    )]
+    cluster: Option<PathBuf>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+impl MemberCommand {
+    /// Returns the folder of the cluster, if the arguments name one.
+    #[must_use]
+    pub fn folder(&self) -> Option<PathBuf> {
+        let folder = match &self.action {
+            Action::Ls { folder } => folder,
+            Action::Add { node, .. } | Action::Replace(node) | Action::Lead(node) => &node.folder,
+            Action::Rm(peer) => &peer.folder,
+        };
+        folder.as_ref().or(self.cluster.as_ref()).cloned()
+    }
+
+    /// Returns whether the command lists the members, and changes nothing.
+    #[must_use]
+    pub const fn is_list(&self) -> bool {
+        matches!(self.action, Action::Ls { .. })
+    }
+
+    /// Runs the command. Returns the list, as JSON if `json` is set, or a description of the change.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the command has failed.
+    pub async fn run(self, folder: &Path, json: bool) -> Result<String, Failure> {
+        match self.action {
+            Action::Ls { .. } => member::list(folder, json).await,
+            Action::Add {
+                node,
+                key,
+                iroh,
+                grpc,
+            } => {
+                let new = NewMember {
+                    id: node.value,
+                    key: key.unwrap_or_default(),
+                    iroh: iroh.unwrap_or_default(),
+                    grpc: grpc.unwrap_or_default(),
+                    ..NewMember::default()
+                };
+                member::add(folder, new).await
+            }
+            Action::Rm(peer) => member::remove(folder, &peer.value).await,
+            Action::Replace(node) => member::replace(folder, node.value).await,
+            Action::Lead(node) => member::lead(folder, node.value).await,
+        }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Lists the members and the clients that have joined, and updates the list of nodes in the folder
+    #[command(after_help = "Examples:\n  blixard member ls")]
+    Ls {
+        /// The same as --cluster
+        folder: Option<PathBuf>,
+    },
+    /// Adds a running node; nodes that have joined with a token add themselves
+    #[command(after_help = "Examples:\n  blixard member add 2")]
+    Add {
+        #[command(flatten)]
+        node: Operand<u64>,
+        /// Public key of a node that has no token
+        #[arg(long)]
+        key: Option<String>,
+        /// Address of that node for iroh
+        #[arg(long, value_name = "IP:PORT")]
+        iroh: Option<String>,
+        /// Address of that node for gRPC
+        #[arg(long, value_name = "URL")]
+        grpc: Option<String>,
+    },
+    /// Removes a node, or the roles of a client; the ID of a client is its name or key
+    #[command(after_help = "Examples:\n  blixard member rm 3")]
+    Rm(Operand<String>),
+    /// Replaces a node that has lost its data
+    #[command(after_help = "Examples:\n  blixard member replace 2")]
+    Replace(Operand<u64>),
+    /// Transfers the leadership to a node
+    #[command(after_help = "Examples:\n  blixard member lead 2")]
+    Lead(Operand<u64>),
+}
+
+/// The arguments `[FOLDER] ID`. With clap's `allow_missing_positional`, a folder that is followed by
+/// an option would be taken for the id.
+#[derive(Debug)]
+struct Operand<T> {
+    folder: Option<PathBuf>,
+    value: T,
+}
+
+impl<T: FromStr<Err: Display>> FromArgMatches for Operand<T> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let words: Vec<&PathBuf> = matches.get_many(OPERAND).into_iter().flatten().collect();
+        let (folder, value) = match words[..] {
+            [value] => (None, value),
+            [folder, value] => (Some(folder.clone()), value),
+            _ => {
+                return Err(clap::Error::raw(
+                    ErrorKind::TooManyValues,
+                    "expected [FOLDER] ID",
+                ));
+            }
+        };
+        let value = value.to_string_lossy();
+        let value = value.parse().map_err(|error| {
+            let message = format!("{value:?} is not the id of a node: {error}");
+            clap::Error::raw(ErrorKind::ValueValidation, message)
+        })?;
+        Ok(Self { folder, value })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl<T: FromStr<Err: Display>> Args for Operand<T> {
+    fn augment_args(command: Command) -> Command {
+        let words = Arg::new(OPERAND)
+            .value_name("[FOLDER] ID")
+            .help("Id of the node; a FOLDER before it is the same as --cluster")
+            .value_parser(value_parser!(PathBuf))
+            .action(ArgAction::Append)
+            .required(true);
+        command.arg(words)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+const OPERAND: &str = "operand";

@@ -1,0 +1,9 @@
+//! The commands that the programs `node` and `blixard` share.
+
+mod member;
+mod node;
+
+pub use member::MemberCommand;
+pub use node::{NodeCommand, Token};
+
+pub use crate::admin::default_folder;
