@@ -15,7 +15,7 @@ use crate::{
 
 /// Calls, inspects and forwards services over iroh and gRPC
 #[derive(Debug, Parser)]
-#[command(name = "blixard", version, max_term_width = 120, after_help = AFTER_HELP)]
+#[command(name = "blixard", version = env!("BLIXARD_VERSION"), max_term_width = 120, after_help = AFTER_HELP)]
 pub(crate) struct Cli {
     /// Print JSON, one value per line; errors go to standard error as JSON
     #[arg(long, global = true, help_heading = "Output")]

@@ -27,7 +27,7 @@ pub mod store;
 mod systemd;
 
 pub use failure::Failure;
-pub use program::READY;
+pub use program::{READY, VERSION};
 
 // Released programs import these modules from the root.
 #[doc(hidden)]

@@ -14,7 +14,7 @@ use serde_json::json;
 
 /// A node of a cluster: all Blixard services in one process.
 #[derive(Parser)]
-#[command(name = "node", version)]
+#[command(name = "node", version = blixard_node::VERSION)]
 struct Arguments {
     /// Without a command, a cluster of three nodes starts in this process and prints its status.
     #[command(subcommand)]

@@ -47,7 +47,7 @@ use crate::{
         page::Site,
         probes, watch,
     },
-    program::READY,
+    program::{READY, VERSION},
     replica::{Members, Replica, api::NodeServer},
     store::{
         ClientStore,
@@ -208,7 +208,7 @@ impl Node {
             endpoint.as_ref(),
             machines.as_ref(),
         );
-        let reports = StatusReports::new(env!("CARGO_PKG_VERSION"))
+        let reports = StatusReports::new(VERSION)
             .cluster(cluster.clone())
             .peers(connections.clone());
 
@@ -449,9 +449,7 @@ fn record_start(events: &Events, config: &NodeConfig, file: &Path) {
         .map(|it| format!(", status page at http://{it}/"));
     let shown = format!(
         "node {} of {} has started with version {}",
-        config.node.id,
-        config.raft.cluster,
-        env!("CARGO_PKG_VERSION")
+        config.node.id, config.raft.cluster, VERSION
     );
     let text = format!(
         "{shown} and {}: mode {}, data in {}{}",

@@ -98,6 +98,14 @@ async fn the_store_works_on_every_member() {
     for wrong in ["lead demo", "lead demo 1 2", "rm"] {
         assert_eq!(user.run(&format!("blixard member {wrong}")).await.0, 2);
     }
+    let version = &user.json("blixard node status").await[0]["version"];
+    assert_eq!(version, blixard_node::VERSION);
+    assert_eq!(
+        user.ok("blixard --version").await,
+        format!("blixard {}", blixard_node::VERSION)
+    );
+    let (release, commit) = blixard_node::VERSION.split_once('+').unwrap();
+    assert!(release == env!("CARGO_PKG_VERSION") && !commit.is_empty());
     user.json("blixard member lead 3").await;
     nodes[2].child.kill().await.unwrap();
     assert_eq!(user.ok("blixard kv get b").await, "-1");

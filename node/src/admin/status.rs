@@ -162,7 +162,8 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
             NodeHealthClient::new(channel.clone()).with(patience()),
             NodeStatusClient::new(channel.clone()).with(patience()),
         );
-        let (node, raft) = match tokio::try_join!(health.check(), status.raft()) {
+        let found = tokio::try_join!(health.check(), status.raft(), status.version());
+        let (node, raft, build) = match found {
             Ok(found) => found,
             Err(error) => {
                 println!("node {id}: {error}");
@@ -170,11 +171,12 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
             }
         };
         println!(
-            "node {id}: {:?}; {:?} in term {}, {} entries applied",
+            "node {id}: {:?}; {:?} in term {}, {} entries applied; version {}",
             node.state,
             raft.role,
             raft.term,
-            raft.applied_index.map_or(0, |index| index + 1)
+            raft.applied_index.map_or(0, |index| index + 1),
+            OneLine(build.version)
         );
         for part in node.components {
             let name = OneLine(part.name).to_string();

@@ -14,6 +14,8 @@ use rustix::{
 };
 use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 
+use crate::program::VERSION;
+
 pub(crate) struct Host {
     /// The data folder. The lock lets only one thread wait for a disk that does not respond.
     data: Arc<Mutex<PathBuf>>,
@@ -80,7 +82,7 @@ impl Host {
             "blixard_node_build_info",
             "Version of the node; always 1.",
         )
-        .put(&[("version", &env!("CARGO_PKG_VERSION"))], 1);
+        .put(&[("version", &VERSION)], 1);
     }
 
     async fn disk(&self) -> Option<StatVfs> {

@@ -12,6 +12,7 @@ use super::{
     inventory::{self, has_problem, image_state_name, state_name},
     metrics::Sources,
 };
+use crate::program::VERSION;
 
 /// Path, content type and content of the files of the page.
 pub(crate) const ASSETS: [(&str, &str, &str); 3] = [
@@ -58,7 +59,7 @@ pub(crate) async fn overview(sources: &Sources, events: &Events) -> Value {
     let config = sources.transport.config();
     json!({
         "title": format!("Node {} of {}: {}", config.id, config.cluster, serving(health.state)),
-        "version": env!("CARGO_PKG_VERSION"),
+        "version": VERSION,
         "tables": { "components": components, "members": members(sources), "machines": machines, "images": images },
         "events": events.recent(),
     })
