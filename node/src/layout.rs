@@ -265,7 +265,7 @@ fn identity(
 ) -> io::Result<EndpointId> {
     create_folder(folder)?;
     let secret = SecretKey::generate();
-    write_private(&folder.join("secret"), &hex(&secret.to_bytes()))?;
+    write_private(&folder.join("secret"), &hex::encode(secret.to_bytes()))?;
     let common = names.first().cloned().unwrap_or_default();
     let mut params = CertificateParams::new(names).map_err(io::Error::other)?;
     params
@@ -318,8 +318,4 @@ fn key_pair(secret: &SecretKey) -> Result<KeyPair, rcgen::Error> {
 
 fn name(id: u64) -> String {
     format!("node-{id}")
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

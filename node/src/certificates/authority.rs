@@ -76,10 +76,7 @@ impl Authority {
         };
         let key = KeyPair::generate()?;
         // Digits of the key distinguish the authorities of clusters with the same name.
-        let digits: String = key.public_key_raw()[1..5]
-            .iter()
-            .map(|it| format!("{it:02x}"))
-            .collect();
+        let digits = hex::encode(&key.public_key_raw()[1..5]);
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(format!("{cluster} authority {digits}"));
         let now = SystemTime::now();
@@ -184,20 +181,23 @@ impl fmt::Debug for Authority {
 }
 
 /// Public key of a kind that this authority supports.
-struct PublicKey<'a> {
-    bytes: &'a [u8],
+struct PublicKey {
+    bytes: Vec<u8>,
     algorithm: &'static SignatureAlgorithm,
 }
 
-impl<'a> PublicKey<'a> {
-    fn new(der: &'a [u8]) -> Result<Self, Failure> {
+impl PublicKey {
+    fn new(der: &[u8]) -> Result<Self, Failure> {
         let kinds = [
             &PKCS_ECDSA_P256_SHA256,
             &PKCS_ECDSA_P384_SHA384,
             &PKCS_ED25519,
         ];
         let known = key_bytes(der).and_then(|bytes| {
-            let mut keys = kinds.into_iter().map(|algorithm| Self { bytes, algorithm });
+            let mut keys = kinds.into_iter().map(|algorithm| Self {
+                bytes: bytes.clone(),
+                algorithm,
+            });
             // The encoding contains the kind of key.
             keys.find(|key| key.subject_public_key_info() == der)
         });
@@ -206,9 +206,9 @@ impl<'a> PublicKey<'a> {
     }
 }
 
-impl PublicKeyData for PublicKey<'_> {
+impl PublicKeyData for PublicKey {
     fn der_bytes(&self) -> &[u8] {
-        self.bytes
+        &self.bytes
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {

@@ -45,8 +45,7 @@ pub fn create(
     let names = [names, &[link]].concat();
     let certificate = authority.issue(&names, &public_key, valid)?;
     create_folder(folder)?;
-    let digits = secret.to_bytes().map(|byte| format!("{byte:02x}")).concat();
-    write_private(&folder.join("secret"), &digits)?;
+    write_private(&folder.join("secret"), &hex::encode(secret.to_bytes()))?;
     write_private(&folder.join("key.pem"), &key.serialize_pem())?;
     write_private(&folder.join("certificate.pem"), &certificate)?;
     Ok(secret.public())

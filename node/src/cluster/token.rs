@@ -124,7 +124,8 @@ impl FromStr for Token {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes = text.trim().strip_prefix(PREFIX).and_then(bytes);
+        let digits = text.trim().strip_prefix(PREFIX);
+        let bytes = digits.and_then(|it| hex::decode(it).ok());
         let token = bytes.as_deref().and_then(Self::parse);
         token.ok_or_else(|| {
             "this is not a token, or it was altered: copy the complete line that `node token` has printed".to_owned()
@@ -145,7 +146,7 @@ impl fmt::Debug for Token {
 /// Returns the bytes in hexadecimal digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Reads a saved token. A token is ASCII and has a checksum, so byte order marks, the zeros of
@@ -155,16 +156,6 @@ fn read(source: impl Read) -> io::Result<String> {
     source.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
     bytes.retain(|it| it.is_ascii_alphanumeric() || *it == b'-');
     Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// Parses hexadecimal digits.
-fn bytes(text: &str) -> Option<Vec<u8>> {
-    let digit = |it: &u8| char::from(*it).to_digit(16);
-    let pair = |it: &[u8]| match it {
-        [high, low] => u8::try_from(digit(high)? << 4 | digit(low)?).ok(),
-        _ => None,
-    };
-    text.as_bytes().chunks(2).map(pair).collect()
 }
 
 const PREFIX: &str = "blixard-";
