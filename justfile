@@ -38,9 +38,10 @@ bless:
     UPDATE_SNAPSHOTS=1 cargo test -p blixard-rpc-macros
     TRYBUILD=overwrite cargo test -p blixard-ui-tests
 
-# Regenerates services/proto, and refuses changes that break existing clients. Read the diff before you commit it.
+# Regenerates services/proto and node/proto, and refuses changes that break existing clients. Read the diff before you commit it.
 protos:
     cargo run -q --example schema -- write services/proto
+    UPDATE_PROTO=1 cargo test -q -p blixard-node --test daemon schemas_match
 
 # Installs the tools for tests with other languages, below target/.
 tools:

@@ -11,6 +11,7 @@ mod hosts;
 mod log;
 mod page;
 mod renewal;
+mod schemas;
 mod stop;
 
 use std::{
