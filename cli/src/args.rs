@@ -1,6 +1,6 @@
 //! The command line as a whole, its completions and its man pages.
 
-use std::{env, ffi::OsString, fs, path::PathBuf};
+use std::{ffi::OsString, fs, path::PathBuf};
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use clap_complete::Shell;
@@ -43,9 +43,9 @@ Environment:
   BLIXARD_LOG      filter of the log, such as `debug`"#;
 
 impl Cli {
-    /// Parses the arguments of the process. Exits after the help and after mistakes.
-    pub(crate) fn read() -> Self {
-        Self::parse_from(env::args_os().map(with_two_dashes))
+    /// Parses a command line.
+    pub(crate) fn of(arguments: impl Iterator<Item = OsString>) -> Result<Self, clap::Error> {
+        Self::try_parse_from(arguments.map(with_two_dashes))
     }
 }
 

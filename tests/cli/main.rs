@@ -13,6 +13,8 @@ mod guide;
 #[allow(dead_code, reason = "these tests have their own server")]
 #[path = "../foreign/program.rs"]
 mod program;
+#[cfg(feature = "node")]
+mod quoted;
 mod schemas;
 #[path = "../foreign/server_checks.rs"]
 mod server_checks;
