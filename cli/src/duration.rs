@@ -2,19 +2,9 @@
 
 use std::time::Duration;
 
-use jiff::SignedDuration;
-
 /// Parses seconds, as grpcurl does, or a duration with units.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let duration = match text.trim().parse() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        Err(_) => text
-            .trim()
-            .parse()
-            .ok()
-            .and_then(|it: SignedDuration| it.try_into().ok()),
-    };
-    duration
+    blixard_rpc::duration::parse(text)
         .filter(|it| !it.is_zero() && *it <= YEAR)
         .ok_or_else(|| {
             "expected a time above zero and of at most a year, such as 1.5, 500ms or 2m".to_owned()

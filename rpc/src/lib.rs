@@ -95,6 +95,10 @@ extern crate self as blixard_rpc;
 pub mod codegen;
 mod describe;
 mod detail;
+// Shared with the programs of this workspace. Not part of the public interface.
+#[cfg(feature = "config")]
+#[doc(hidden)]
+pub mod duration;
 
 // `link`, `proto` and `wire` are hidden only from the documentation. With a plain `doc(hidden)`, compiler errors would name their traits by
 // the path in `codegen`.

@@ -345,19 +345,7 @@ const fn role(role: PeerRole) -> &'static str {
 ///
 /// Returns an error with the allowed units.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let seconds = |(number, unit): (&str, &str)| {
-        let number: u64 = number.parse().ok()?;
-        let unit = match unit {
-            "s" => 1,
-            "m" => 60,
-            "h" => 60 * 60,
-            "d" => 24 * 60 * 60,
-            _ => return None,
-        };
-        number.checked_mul(unit)
-    };
-    let parts = text.split_at_checked(text.len().saturating_sub(1));
-    let parsed = parts.and_then(seconds).map(Duration::from_secs);
+    let parsed = blixard_rpc::duration::parse(text);
     parsed.ok_or_else(|| "allowed are durations such as 30s, 15m, 1h or 7d".to_owned())
 }
 
@@ -413,14 +401,14 @@ mod tests {
     }
 
     #[test]
-    fn durations_have_a_unit() {
-        assert_eq!(duration("90m"), Ok(Duration::from_secs(5400)));
+    fn durations_are_parsed() {
+        for text in ["90m", "1h30m", "1.5h", "5400"] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(5400)));
+        }
         assert_eq!(duration("7d"), Ok(Duration::from_secs(604_800)));
         for wrong in [
             "",
             "h",
-            "1",
-            "1.5h",
             "-1h",
             "1ü",
             "99999999999999999999d",

@@ -37,17 +37,7 @@ pub(super) fn or_report<T>(text: &LitStr, value: Result<T, String>, errors: &Err
 pub(super) fn deadline(text: &str) -> Result<Duration, String> {
     let form =
         "write a whole number and its unit, `us`, `ms`, `s`, `m` or `h`, like \"5s\" or \"250ms\"";
-    let duration = quantity(text).and_then(|(number, unit)| {
-        Some(match unit {
-            "us" => Duration::from_micros(number),
-            "ms" => Duration::from_millis(number),
-            "s" => Duration::from_secs(number),
-            "m" => Duration::from_secs(number.checked_mul(60)?),
-            "h" => Duration::from_secs(number.checked_mul(3600)?),
-            _ => return None,
-        })
-    });
-    match duration {
+    match duration(text) {
         None => Err(format!("not a deadline: {form}")),
         Some(Duration::ZERO) => Err(
             "a deadline of zero would fail every call: write how long a call may take".into(),
@@ -56,6 +46,24 @@ pub(super) fn deadline(text: &str) -> Result<Duration, String> {
             Err("a deadline is at most one year: remove the deadline if calls may take any length of time".into())
         }
         Some(duration) => Ok(duration),
+    }
+}
+
+/// Parses whole numbers with units, such as `1h30m`. This is a subset of the grammar in
+/// `rpc/src/duration.rs`, whose parser every user of the macros would otherwise have to compile.
+fn duration(mut text: &str) -> Option<Duration> {
+    let mut units = TIME_UNITS.iter();
+    let mut micros = 0_u64;
+    loop {
+        let (number, rest) = quantity(text)?;
+        let (name, rest) = rest.split_at(rest.find(|c| !char::is_alphabetic(c)).unwrap_or(rest.len()));
+        // The search continues after the previous unit, so units must decrease.
+        let (_, unit) = units.find(|(known, _)| *known == name)?;
+        micros = micros.saturating_add(number.saturating_mul(*unit));
+        text = rest.trim_start();
+        if text.is_empty() {
+            return Some(Duration::from_micros(micros));
+        }
     }
 }
 
@@ -142,6 +150,16 @@ const CODES: &[&str] = &[
 
 const PRIORITIES: &[&str] = &["bulk", "normal", "high", "critical"];
 
+/// Units of a deadline, in microseconds.
+const TIME_UNITS: &[(&str, u64)] = &[
+    ("d", 86_400_000_000),
+    ("h", 3_600_000_000),
+    ("m", 60_000_000),
+    ("s", 1_000_000),
+    ("ms", 1000),
+    ("us", 1),
+];
+
 /// Maximum deadline: one year.
 const MAX_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -159,7 +177,10 @@ mod tests {
         check("250ms", Some(Duration::from_millis(250)));
         check("7us", Some(Duration::from_micros(7)));
         check("2 m", Some(Duration::from_secs(120)));
+        check("1h30m", Some(Duration::from_secs(5400)));
+        check("1m 500ms", Some(Duration::from_millis(60_500)));
         check("8760h", Some(MAX_DEADLINE));
+        check("365d", Some(MAX_DEADLINE));
         for wrong in [
             "",
             "s",
@@ -167,6 +188,8 @@ mod tests {
             "5 sec",
             "-5s",
             "1.5s",
+            "1h30",
+            "30m1h",
             "0ms",
             "8761h",
             "18446744073709551615h",

@@ -243,17 +243,8 @@ pub(super) fn any_of<T>(all: &[(&str, T)]) -> String {
     }
 }
 
+/// Parses a duration that has a unit. In a file, `150` could mean milliseconds as well as seconds.
 fn duration(text: &str) -> Option<Duration> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let millis = match unit {
-        "ms" => 1,
-        "s" => 1000,
-        "m" => 60 * 1000,
-        "h" => 60 * 60 * 1000,
-        _ => return None,
-    };
-    let number: u64 = number.parse().ok()?;
-    let duration = Duration::from_millis(number.checked_mul(millis)?);
-    (!duration.is_zero()).then_some(duration)
+    let has_unit = text.trim().parse::<f64>().is_err();
+    crate::duration::parse(text).filter(|it| has_unit && it.as_millis() > 0)
 }
