@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Context, Peer as Caller, Result, Status, Streaming};
+use blixard_rpc::{Code, Context, Peer as Caller, Result, Status, Streaming};
 use blixard_services::raft::{
     MessageBatch, MessageReceipt, Raft, RaftMessage, RaftRequest, SnapshotPart, SnapshotProgress,
 };
-use futures_util::{FutureExt as _, StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, timeout};
 
 use crate::{
@@ -89,7 +89,18 @@ impl<E: Engine> Inbound<E> {
             term: request.term,
             payload: request.payload,
         };
-        self.engine.ask(sender.id(), ask, request).await
+        let answer = self.engine.ask(sender.id(), ask, request).await;
+        answer.map_err(|status| self.count_malformed(cx)(status))
+    }
+
+    /// Returns a function that counts an `INVALID_ARGUMENT` as a refusal, and passes every status
+    /// on. Only the engine and the upload can tell that the content of a request is malformed.
+    fn count_malformed(&self, cx: &Context) -> impl Fn(Status) -> Status + Send + Sync + use<E> {
+        let (shared, caller) = (Arc::clone(&self.shared), cx.peer().clone());
+        move |status| match status.code() {
+            Code::InvalidArgument => shared.refuse(Refused::Malformed, &caller, status),
+            _ => status,
+        }
     }
 
     /// Registers a stream of batches that a member has opened.
@@ -131,7 +142,7 @@ impl<E: Engine> Inbound<E> {
             let goes_on = receipt.is_ok();
             Some((receipt, goes_on.then_some(delivery)))
         });
-        Ok(Streaming::new(receipts))
+        Ok(Streaming::new(receipts.map_err(self.count_malformed(cx))))
     }
 }
 
@@ -330,11 +341,12 @@ impl<E: Engine> Raft for Inbound<E> {
             incoming.check(&batch)?;
             Ok(batch.messages)
         });
-        let responses = self.engine.append(from, Streaming::new(requests)).await?;
-        let receipts = Batched::new(responses).map(|messages| {
+        let count = self.count_malformed(cx);
+        let responses = self.engine.append(from, Streaming::new(requests)).await;
+        let receipts = Batched::new(responses.map_err(&count)?).map(move |messages| {
             Ok(MessageReceipt {
                 sequence: 0,
-                messages: messages?,
+                messages: messages.map_err(&count)?,
             })
         });
         Ok(Streaming::new(receipts))
@@ -348,13 +360,14 @@ impl<E: Engine> Raft for Inbound<E> {
         let idle = self.shared.config.snapshot.idle_timeout;
         // Unauthenticated callers are refused before the first message is awaited.
         self.sender(cx)?;
+        let count = self.count_malformed(cx);
         let begin = match timeout(idle, parts.next()).await {
             Ok(Some(Ok(SnapshotPart::Begin(begin)))) => begin,
-            Ok(Some(Err(status))) => return Err(status),
+            Ok(Some(Err(status))) => return Err(count(status)),
             Ok(Some(Ok(_)) | None) => {
-                return Err(Status::invalid_argument(
+                return Err(count(Status::invalid_argument(
                     "an upload must start with `SnapshotBegin`",
-                ));
+                )));
             }
             Err(_) => {
                 return Err(Status::deadline_exceeded(
@@ -364,10 +377,11 @@ impl<E: Engine> Raft for Inbound<E> {
         };
         let sender = self.checked_sender(cx, &begin.cluster, begin.target)?;
         let (shared, engine) = (Arc::clone(&self.shared), Arc::clone(&self.engine));
-        let call = SnapshotCall::begin(shared, engine, sender, &begin).await?;
+        let call = SnapshotCall::begin(shared, engine, sender, &begin).await;
+        let call = call.map_err(&count)?;
         // A separate task reads chunks even if the caller does not read the answers yet.
         Ok(Streaming::spawn(4, |progress| async move {
-            call.receive(begin, parts, &progress).await
+            call.receive(begin, parts, &progress).await.map_err(count)
         }))
     }
 
@@ -399,5 +413,75 @@ impl<E: Engine> Raft for Inbound<E> {
 impl<E> fmt::Debug for Inbound<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inbound").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use blixard_rpc::{CallOptions, Channel, Memory, Router};
+    use blixard_services::raft::RaftClient;
+
+    use super::*;
+    use crate::{Member, MemberId, Network, Transport, TransportConfig};
+
+    /// Engine that can decode no message.
+    struct Strict;
+
+    impl Engine for Strict {
+        async fn ask(&self, _: MemberId, ask: Ask, _: RaftMessage) -> Result<RaftMessage> {
+            Err(match ask {
+                Ask::Vote => Status::invalid_argument("not a message"),
+                _ => Status::unavailable("the engine has stopped"),
+            })
+        }
+
+        async fn append(&self, _: MemberId, requests: Streaming<RaftMessage>) -> Result<Streaming<RaftMessage>> {
+            Ok(Streaming::new(requests.map(|_| Err(Status::invalid_argument("not a message")))))
+        }
+
+        async fn deliver(&self, _: MemberId, _: Class, _: Vec<RaftMessage>) -> Result<()> {
+            Err(Status::invalid_argument("not a message"))
+        }
+    }
+
+    #[tokio::test]
+    async fn malformed_requests_are_counted() {
+        let mut config = TransportConfig::new("test", 1);
+        config.insecure = true;
+        let transport = Transport::new(config, Network::new()).unwrap();
+        transport.set_member(Member::new(2)).unwrap();
+        let router = Router::new().add(transport.server(Arc::new(Strict)));
+        let client = RaftClient::new(Channel::new(Memory::new(router)))
+            .with(CallOptions::new().metadata(INSECURE_SENDER, "2"));
+        let cx = Context::background();
+        let check = |status: Status, code, count| {
+            assert_eq!(status.code(), code, "{status}");
+            let metrics = transport.metrics();
+            let line = format!("{{reason=\"malformed\"}} {count}\n");
+            assert!(metrics.contains(&line), "{metrics}");
+        };
+        let request = RaftRequest {
+            cluster: "test".to_owned(),
+            target: 1,
+            ..RaftRequest::default()
+        };
+        let batches = || {
+            Streaming::from_iter([MessageBatch {
+                cluster: "test".to_owned(),
+                target: 1,
+                sequence: 1,
+                messages: vec![RaftMessage::default()],
+            }])
+        };
+
+        let failed = client.heartbeat(&cx, request.clone()).await;
+        check(failed.unwrap_err(), Code::Unavailable, 0);
+        check(client.vote(&cx, request).await.unwrap_err(), Code::InvalidArgument, 1);
+        let mut receipts = client.append(&cx, batches()).await.unwrap();
+        check(receipts.next().await.unwrap().unwrap_err(), Code::InvalidArgument, 2);
+        let mut receipts = client.election_messages(&cx, batches()).await.unwrap();
+        check(receipts.next().await.unwrap().unwrap_err(), Code::InvalidArgument, 3);
+        let upload = client.snapshot(&cx, Streaming::from_iter([])).await;
+        check(upload.unwrap_err(), Code::InvalidArgument, 4);
     }
 }

@@ -333,6 +333,9 @@ async fn what_is_corrupt_is_not_taken_and_what_came_before_stays() {
     ];
     let (seen, code) = upload(parts).await;
     assert_eq!((&seen[..4], code), (&[0, 1, 2, 3][..], Code::Ok));
+    // Only the uploads that ended with `INVALID_ARGUMENT` are counted.
+    let metrics = nodes[1].transport.metrics();
+    assert!(metrics.contains("{reason=\"malformed\"} 4\n"), "{metrics}");
     let arrived = lock(&nodes[1].engine.snapshots).pop().unwrap();
     assert_eq!(
         (arrived.1.as_str(), arrived.3),
