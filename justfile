@@ -47,9 +47,9 @@ protos:
 tools:
     bash .ci/tools
 
-# Compares calls with raw iroh, in about a minute. `just bench --quick`, `just bench --only "echo 64"`, `just bench --json out.json`.
+# Runs a short selection of `just peers all`. `just bench --quick`, `just bench --only unary-256`, `just bench --json out.json`.
 bench *ARGS:
-    cargo bench -p blixard-rpc --bench calls -- {{ARGS}}
+    cargo run --release -p peers -- all --only unary-64,items,upload {{ARGS}}
 
 # Measures the Raft transport over gRPC, iroh and both. `just bench-raft --list` lists the parts, and `just bench-raft --only memory` runs one.
 bench-raft *ARGS:

@@ -2,12 +2,11 @@
 //! them. Protoc is not needed.
 
 fn main() {
-    let folders = ["benches", "interop", "message", "../services/proto"];
+    let folders = ["interop", "message", "../services/proto"];
     for folder in folders {
         println!("cargo:rerun-if-changed={folder}");
     }
     let files = [
-        "bench.proto",
         "depot.proto",
         "library.proto",
         "kitchen.proto",
@@ -22,7 +21,6 @@ fn main() {
         .extern_path(".google.protobuf.Empty", "()")
         .extern_path(".google.protobuf.StringValue", "::prost::alloc::string::String")
         .extern_path(".google.protobuf.UInt64Value", "::core::primitive::u64")
-        .bytes(".bench.v1")
         .compile_fds(descriptors)
         .expect("tonic's code is written");
 }

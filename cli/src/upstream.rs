@@ -1,13 +1,11 @@
 //! Log lines about the server to which `proxy` and `expose` forward calls.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
 use blixard_rpc::{
     Channel, Code, Dispatch, Layer as _,
     middleware::{Next, from_fn},
+    observe::LogLimiter,
     status::OneLine,
 };
 
@@ -42,13 +40,11 @@ fn warn(event: &str, reason: &str) {
 
 /// A warning that callers can cause. It appears at most every ten seconds.
 #[derive(Debug, Default)]
-pub(crate) struct RareWarning(Mutex<Option<Instant>>);
+pub(crate) struct RareWarning(LogLimiter<10>);
 
 impl RareWarning {
     pub(crate) fn warn(&self, event: &str, reason: &str) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(10)) {
-            *last = Some(Instant::now());
+        if self.0.permit().is_some() {
             warn(event, reason);
         }
     }

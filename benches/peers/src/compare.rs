@@ -11,10 +11,11 @@ use std::{
     time::Duration,
 };
 
+use blixard_bench::{median, spread};
+
 use crate::{
     Outcome,
     one::{Entry, Prepared},
-    report::{median, spread},
     sample::Sample,
     work::{Kind, Work},
 };

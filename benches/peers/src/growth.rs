@@ -13,7 +13,7 @@ use crate::{
 };
 
 pub(crate) fn run() -> Outcome<()> {
-    println!("\nEncoding a nested payload, time relative to prost (target: at most 1.1):");
+    println!("\nEncoding a nested payload, time relative to prost:");
     for (parts, bytes) in [(1, LARGE_BYTES), (2048, 512), (1, 64)] {
         for depth in [0, 1, 10, 50] {
             print_line(

@@ -8,7 +8,6 @@ mod apart;
 mod command;
 mod compare;
 mod data;
-mod goals;
 mod growth;
 mod link;
 mod net;
@@ -25,10 +24,9 @@ mod table;
 mod tls;
 mod work;
 
-use std::{error::Error, process::ExitCode};
+use std::process::ExitCode;
 
-/// Result of an operation that can fail.
-pub type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+use blixard_bench::Outcome;
 
 /// Function that runs its argument and returns the number of allocations on this thread.
 pub type Counter = fn(&mut dyn FnMut()) -> u64;

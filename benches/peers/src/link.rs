@@ -6,12 +6,9 @@ use std::{
     process::{Command, ExitStatus},
 };
 
+use blixard_bench::tun_link::{self, TunLink};
+
 use crate::{Outcome, net::Net};
-
-#[path = "../../../raft-transport/benches/cluster/tun_link.rs"]
-mod tun_link;
-
-use tun_link::TunLink;
 
 impl Net {
     /// Addresses on the link.

@@ -126,7 +126,7 @@ pub(crate) const STACKS: &[Entry] = &[
 ];
 
 /// Workloads of the stacks whose client and server differ.
-pub(crate) const PAIRED: &[&str] = &[
+const PAIRED: &[&str] = &[
     "unary-1",
     "unary-64",
     "unary-256",

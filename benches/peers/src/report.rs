@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use blixard_bench::median;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -208,22 +209,6 @@ impl Figures<'_> {
             Some((*its, *others))
         })
     }
-}
-
-/// Returns the median of `values`, which must not be empty.
-pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.into_iter().collect();
-    values.sort_by(f64::total_cmp);
-    let (low, high) = ((values.len() - 1) / 2, values.len() / 2);
-    f64::midpoint(values[low], values[high])
-}
-
-/// Returns half the distance between the quartiles, divided by the median. The middle half of the rounds lies within this spread.
-pub(crate) fn spread(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let quarter = (sorted.len() - 1) / 4;
-    (sorted[sorted.len() - 1 - quarter] - sorted[quarter]) / 2.0 / median(sorted)
 }
 
 fn place<'a>(mut names: impl Iterator<Item = &'a str>, name: &str) -> usize {

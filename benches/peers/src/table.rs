@@ -2,19 +2,19 @@
 
 use std::fmt::Write as _;
 
+use blixard_bench::{median, spread};
+
 use crate::{
-    goals,
-    report::{Did, OURS, Report, median, spread},
+    report::{Did, OURS, Report},
     sample::Sample,
 };
 
-/// Returns all tables, and the table of the targets.
+/// Returns all tables.
 pub(crate) fn tables(report: &Report) -> String {
     let (works, mut out) = (report.works(), String::new());
     for did in &works {
         table(did, &mut out);
     }
-    out += &goals::table(report);
     let figures = || works.iter().flat_map(|it| &it.stacks);
     let left_out: usize = figures().map(|it| it.left_out).sum();
     if left_out > 0 {

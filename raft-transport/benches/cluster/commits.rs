@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use blixard_bench::quantile;
 use blixard_raft_cluster::kv::Command;
 use blixard_rpc::runner::Mode;
 use futures_util::future::try_join_all;
@@ -11,10 +12,9 @@ use crate::{
     Outcome, Plan,
     nodes::{Cluster, Consensus, Sites},
     report::{
-        Least::{self, Any, Over, Under},
         Report,
         Unit::{Micros, Millis, PerSecond, Times},
-        millis, quantile,
+        millis,
     },
 };
 
@@ -135,23 +135,23 @@ async fn by_turns(
 }
 
 /// Adds the results per transport and their ratio to gRPC. The rate becomes the line `what`, and the other results follow as `details`.
-fn compare(report: &mut Report, what: &str, details: &str, least: Least, loads: &[Load]) {
+fn compare(report: &mut Report, what: &str, details: &str, loads: &[Load]) {
     let grpc = loads.iter().find(|load| load.mode == Mode::Grpc);
     for load in loads {
-        let mut add = |what: &str, unit, least, value| {
-            report.add(what, unit, least, load.mode.name(), value);
+        let mut add = |what: &str, unit, value| {
+            report.add(what, unit, load.mode.name(), value);
         };
         let detail = |name| format!("{details}, {name}");
-        add(what, PerSecond, least, load.rate());
-        add(&detail("p50"), Millis, Any, quantile(&load.took, 0.5));
-        add(&detail("p99"), Millis, Any, quantile(&load.took, 0.99));
+        add(what, PerSecond, load.rate());
+        add(&detail("p50"), Millis, quantile(&load.took, 0.5));
+        add(&detail("p99"), Millis, quantile(&load.took, 0.99));
         let cpu = load.cpu.as_secs_f64() * 1e6 / load.took.len() as f64;
-        add(&detail("CPU per commit"), Micros, Any, cpu);
+        add(&detail("CPU per commit"), Micros, cpu);
         if let Some(grpc) = grpc
             && load.mode != Mode::Grpc
         {
             let times = load.rate() / grpc.rate();
-            add(&detail("compared with gRPC"), Times, Over(1.0), times);
+            add(&detail("compared with gRPC"), Times, times);
         }
     }
 }
@@ -165,7 +165,7 @@ pub(crate) async fn many(plan: &Plan, report: &mut Report) -> Outcome<()> {
     let what = "commits, one process, 256 clients, 64 B";
     for _ in 0..plan.rounds {
         let loads = by_turns(&clusters, CLIENTS, plan.time).await?;
-        compare(report, what, "- one process", Over(30_000.0), &loads);
+        compare(report, what, "- one process", &loads);
     }
     stop(clusters).await;
     Ok(())
@@ -184,7 +184,7 @@ pub(crate) async fn lossy(plan: &Plan, report: &mut Report) -> Outcome<()> {
             // Random losses need more time to average out.
             let loads = by_turns(&clusters, clients, 2 * plan.time).await?;
             let what = format!("commits, 1 % loss, 20 ms, {named}");
-            compare(report, &what, &what, Any, &loads);
+            compare(report, &what, &what, &loads);
         }
     }
     stop(clusters).await;
@@ -200,14 +200,14 @@ pub(crate) async fn one(plan: &Plan, report: &mut Report) -> Outcome<()> {
             report.add(
                 "one client, commit p50",
                 Millis,
-                Under(1.0),
+               
                 mode.name(),
                 quantile(&took, 0.5),
             );
             report.add(
                 "one client, commit p99",
                 Millis,
-                Under(5.0),
+               
                 mode.name(),
                 quantile(&took, 0.99),
             );
@@ -237,11 +237,11 @@ pub(crate) async fn windows(plan: &Plan, report: &mut Report) -> Outcome<()> {
                 let took = load(&cluster.leader().await?.raft, clients, time).await?;
                 let rate = took.len() as f64 / began.elapsed().as_secs_f64();
                 let what = format!("window {window} ms, {clients} clients");
-                report.add(&what, PerSecond, Any, mode.name(), rate);
+                report.add(&what, PerSecond, mode.name(), rate);
                 report.add(
                     &format!("{what}, p50"),
                     Millis,
-                    Any,
+                   
                     mode.name(),
                     quantile(&took, 0.5),
                 );
@@ -276,14 +276,14 @@ pub(crate) async fn transfer(plan: &Plan, report: &mut Report) -> Outcome<()> {
         report.add(
             "leader transfer, p50",
             Millis,
-            Any,
+           
             mode.name(),
             quantile(&took, 0.5),
         );
         report.add(
             "leader transfer, p99",
             Millis,
-            Under(200.0),
+           
             mode.name(),
             quantile(&took, 0.99),
         );

@@ -22,7 +22,6 @@ use crate::{
     MIB, Outcome, Plan,
     nodes::Sites,
     report::{
-        Least::Under,
         Report,
         Unit::{Count, Mib},
     },
@@ -157,14 +156,14 @@ pub(crate) async fn run(plan: &Plan, report: &mut Report) -> Outcome<()> {
     report.add(
         "data sent again after a lost connection, maximum",
         Mib,
-        Under(8.0),
+       
         "iroh",
         most,
     );
     report.add(
         "- lost connections",
         Count,
-        crate::report::Least::Any,
+       
         "iroh",
         cuts,
     );

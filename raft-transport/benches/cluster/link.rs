@@ -4,10 +4,9 @@
 
 use std::{env, net::IpAddr, process::Command};
 
-use crate::{
-    Outcome,
-    tun_link::{self, TunLink},
-};
+use blixard_bench::tun_link::{self, TunLink};
+
+use crate::Outcome;
 
 /// Address at which all members listen.
 pub(crate) const NEAR: IpAddr = IpAddr::V4(tun_link::NEAR);

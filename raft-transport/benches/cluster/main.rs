@@ -20,23 +20,20 @@ mod processes;
 mod raw;
 mod report;
 mod snapshots;
-mod tun_link;
 
 use std::{
     env,
-    error::Error,
     fs,
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use blixard_bench::{Options, Outcome};
 use blixard_raft_cluster::node;
 use blixard_rpc::runner::Mode;
 
 use link::Link;
 use report::Report;
-
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Amount of measurements.
 struct Plan {
@@ -47,13 +44,10 @@ struct Plan {
     /// Number of repetitions of single events, such as a leader change.
     times: usize,
     snapshot_bytes: u64,
-    only: Option<String>,
     over: Vec<Mode>,
     /// File that keeps the figures of earlier runs.
     figures: Option<PathBuf>,
     plot: Option<PathBuf>,
-    /// Whether this process runs in the network namespace of a link.
-    carried: bool,
 }
 
 const PARTS: [&str; 13] = [
@@ -62,55 +56,28 @@ const PARTS: [&str; 13] = [
 ];
 
 impl Plan {
-    /// Parses the arguments. Returns `None` if only the names of the parts were requested.
-    fn from_args(args: &[String]) -> Outcome<Option<Self>> {
+    fn new(options: &Options) -> Outcome<Self> {
         let mut plan = Self {
             rounds: 5,
             time: Duration::from_secs(2),
             times: 100,
             snapshot_bytes: 1024 * MIB,
-            only: None,
             over: vec![Mode::Grpc, Mode::Iroh, Mode::Dual],
-            figures: None,
-            plot: None,
-            carried: false,
+            figures: options.value("--figures")?,
+            plot: options.value("--plot")?,
         };
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            match arg.as_str() {
-                "--quick" => {
-                    (plan.rounds, plan.time, plan.times) = (1, Duration::from_millis(200), 2);
-                    plan.snapshot_bytes = 16 * MIB;
-                }
-                "--only" => {
-                    plan.only = Some(args.next().ok_or("--only needs part of a name")?.clone());
-                }
-                "--over" => {
-                    let name = args.next().ok_or("--over needs grpc, iroh or dual")?;
-                    plan.over.retain(|mode| mode.name() == name);
-                }
-                "--figures" => {
-                    plan.figures = Some(args.next().ok_or("--figures needs a file")?.into());
-                }
-                "--plot" => plan.plot = Some(args.next().ok_or("--plot needs a file")?.into()),
-                "--list" => {
-                    println!("{}", PARTS.join("\n"));
-                    return Ok(None);
-                }
-                // Cargo passes this argument to every benchmark.
-                "--bench" => {}
-                unknown => return Err(format!("unknown argument {unknown}; there are --only NAME, --over TRANSPORT, --quick, --figures FILE, --plot FILE and --list").into()),
-            }
+        if options.has("--quick") {
+            (plan.rounds, plan.time, plan.times) = (1, Duration::from_millis(200), 2);
+            plan.snapshot_bytes = 16 * MIB;
         }
-        Ok(Some(plan))
-    }
-
-    fn wants(&self, part: &str) -> bool {
-        self.only
-            .as_ref()
-            .is_none_or(|only| part.contains(only.as_str()))
+        if let Some(name) = options.value::<String>("--over")? {
+            plan.over.retain(|mode| mode.name() == name);
+        }
+        Ok(plan)
     }
 }
+
+const OPTIONS: [&str; 4] = ["--quick", "--over grpc|iroh|dual", "--figures FILE", "--plot FILE"];
 
 const MIB: u64 = 1024 * 1024;
 
@@ -139,14 +106,15 @@ fn main() -> Outcome<()> {
         _ => None,
     };
     let own = if carried.is_some() { 2 } else { 0 };
-    let Some(mut plan) = Plan::from_args(&args[own..])? else {
+    let options = Options::parse(&args[own..], &PARTS, &OPTIONS)?;
+    if options.has("--list") {
         return Ok(());
-    };
+    }
+    let plan = Plan::new(&options)?;
     if let Some(link) = carried {
         link::make(link)?;
-        plan.carried = true;
-        plan.only = Some(link.name().to_owned());
     }
+    let wants = |part: &&str| carried.map_or_else(|| options.wants(part), |it| it.name() == *part);
     let mut report = match &plan.figures {
         Some(file) => Report::load(file, &plan.over)?,
         None => Report::new(&plan.over),
@@ -159,12 +127,12 @@ fn main() -> Outcome<()> {
     };
     save(&report)?;
     runtime.block_on(async {
-        for part in PARTS.into_iter().filter(|part| plan.wants(part)) {
+        for part in PARTS.into_iter().filter(wants) {
             println!("{part} ..");
             let mut measured = Report::new(&plan.over);
             let link = Link::ALL.into_iter().find(|it| it.name() == part);
             match (part, link) {
-                (_, Some(link)) if !plan.carried => over(link, &args, &plan, &mut measured)?,
+                (_, Some(link)) if carried.is_none() => over(link, &args, &plan, &mut measured)?,
                 ("memory", _) => commits::many(&plan, &mut measured).await?,
                 ("client", _) => commits::one(&plan, &mut measured).await?,
                 ("window", _) => commits::windows(&plan, &mut measured).await?,
@@ -184,7 +152,7 @@ fn main() -> Outcome<()> {
         }
         Outcome::Ok(())
     })?;
-    if plan.carried {
+    if carried.is_some() {
         return Ok(());
     }
     if let Some(file) = &plan.plot {

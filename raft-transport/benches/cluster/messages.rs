@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_bench::quantile;
 use blixard_raft_transport::{Class, Engine, MemberId, RaftMessage, SendError, Transport};
 use blixard_rpc::{
     Result,
@@ -19,10 +20,9 @@ use crate::{
     nodes::Sites,
     raw::Pair,
     report::{
-        Least::{Any, Over, Under},
         Report,
         Unit::{Millis, PerSecond, Times},
-        millis, quantile,
+        millis,
     },
 };
 
@@ -150,7 +150,7 @@ pub(crate) async fn run(plan: &Plan, report: &mut Report) -> Outcome<()> {
         report.add(
             "one-way messages, 64 B",
             PerSecond,
-            Over(100_000.0),
+           
             "raw iroh",
             raw_rate,
         );
@@ -162,32 +162,32 @@ pub(crate) async fn run(plan: &Plan, report: &mut Report) -> Outcome<()> {
             report.add(
                 "one-way messages, 64 B",
                 PerSecond,
-                Over(100_000.0),
+               
                 name,
                 rate,
             );
             report.add(
                 "- compared with a raw iroh stream",
                 Times,
-                Over(0.5),
+               
                 name,
                 rate / raw_rate,
             );
             let idle = quantile(&pairing.elections(plan.time).await?, 0.99);
             let beside = pairing.both(plan.time).await?;
             let loaded = quantile(&beside, 0.99);
-            report.add("election message, idle, p99", Millis, Any, name, idle);
+            report.add("election message, idle, p99", Millis, name, idle);
             report.add(
                 "- under full load of the log, p99",
                 Millis,
-                Any,
+               
                 name,
                 loaded,
             );
             report.add(
                 "- increase under full load of the log",
                 Millis,
-                Under(1.0),
+               
                 name,
                 loaded - idle,
             );

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::folder::Folder;
 use blixard_raft_cluster::{kv::Kv, layout::Layout, node};
 use blixard_raft_transport::{
     Appends, Ask, Engine, Event, MemberId, RaftMessage, ReceivedSnapshot, SendError, Transport,
@@ -54,8 +55,8 @@ pub(crate) struct Sites {
 
 impl Sites {
     pub(crate) fn new() -> Outcome<Self> {
-        let folder = Folder::new();
-        let layout = Layout::create(&folder.0, 3)?;
+        let folder = Folder::new("bench-raft");
+        let layout = Layout::create(folder.path(), 3)?;
         Ok(Self {
             inside: layout.clone(),
             layout,
@@ -69,9 +70,9 @@ impl Sites {
         static NEXT: AtomicU16 = AtomicU16::new(7000);
         let first = NEXT.fetch_add(10, Ordering::Relaxed);
         let at = |port| SocketAddr::from((link::FAR, first + port));
-        let folder = Folder::new();
+        let folder = Folder::new("bench-raft");
         let layout =
-            Layout::create_at(&folder.0, &[0, 1, 2].map(|it| (at(2 * it), at(2 * it + 1))))?;
+            Layout::create_at(folder.path(), &[0, 1, 2].map(|it| (at(2 * it), at(2 * it + 1))))?;
         let mut inside = layout.clone();
         for member in &mut inside.members {
             member.iroh.set_ip(link::NEAR);
@@ -321,22 +322,5 @@ impl Carry for Timed {
         snapshot: SnapshotFile,
     ) -> Result<RaftMessage, SendError> {
         Carry::snapshot(&self.inner, to, head, snapshot).await
-    }
-}
-
-/// Folder that is deleted when this value is dropped.
-pub(crate) struct Folder(pub(crate) PathBuf);
-
-impl Folder {
-    pub(crate) fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let next = NEXT.fetch_add(1, Ordering::Relaxed);
-        Self(std::env::temp_dir().join(format!("raft-bench-{}-{next}", std::process::id())))
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }

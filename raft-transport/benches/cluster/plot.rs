@@ -2,16 +2,7 @@
 
 use std::path::Path;
 
-use plotters::{
-    backend::SVGBackend,
-    coord::Shift,
-    drawing::{DrawingArea, IntoDrawingArea},
-    element::{Rectangle, Text},
-    style::{
-        Color, RGBColor, TextStyle, WHITE,
-        text_anchor::{HPos, Pos, VPos},
-    },
-};
+use blixard_bench::chart::{self, BLUE, Bar, GREY, LIGHT_ORANGE, ORANGE};
 
 use crate::{Outcome, report::Report};
 
@@ -20,9 +11,9 @@ const PANELS: [(&str, &[(&str, &str)]); 6] = [
     (
         "commits per second, 256 clients (more is better)",
         &[
-            ("memory", "commits, one process, 256 clients, 64 B"),
-            ("fsync", "writes, three processes, fsync, 256 clients"),
-            ("1 % loss", "commits, 1 % loss, 20 ms, 256 clients"),
+            ("log in memory", "commits, one process, 256 clients, 64 B"),
+            ("log on disk", "writes, three processes, fsync, 256 clients"),
+            ("1 % packet loss", "commits, 1 % loss, 20 ms, 256 clients"),
         ],
     ),
     (
@@ -34,7 +25,7 @@ const PANELS: [(&str, &[(&str, &str)]); 6] = [
     ),
     (
         "one-way messages per second (more is better)",
-        &[("64 B", "one-way messages, 64 B")],
+        &[("64 bytes", "one-way messages, 64 B")],
     ),
     (
         "snapshot of 1 GiB in MiB/s (more is better)",
@@ -73,75 +64,25 @@ const PANELS: [(&str, &[(&str, &str)]); 6] = [
 
 /// Draws the panels with the results in the report.
 pub(crate) fn plot(report: &Report, file: &Path) -> Outcome<()> {
-    let area = SVGBackend::new(file, (WIDTH, HEIGHT)).into_drawing_area();
-    area.fill(&WHITE)?;
-    let panels = area.margin(8, 8, 8, 8).split_evenly((3, 2));
-    for ((title, rows), area) in PANELS.iter().zip(panels) {
-        let bars: Vec<Bar<'_>> = rows
-            .iter()
-            .flat_map(|(name, what)| {
-                let columns = report.medians(what).into_iter();
-                columns.map(move |(column, value, written)| Bar {
-                    name: format!("{name}, {column}"),
-                    column,
+    let panels = PANELS.map(|(title, rows)| {
+        let bars = rows.iter().flat_map(|(name, what)| {
+            let columns = report.medians(what).into_iter();
+            columns.map(move |(column, value, written)| {
+                let (transport, colour) = match column {
+                    "iroh" => ("iroh", ORANGE),
+                    "dual" => ("iroh and gRPC", LIGHT_ORANGE),
+                    "grpc" => ("gRPC", BLUE),
+                    _ => ("iroh without RPC", GREY),
+                };
+                Bar {
+                    label: format!("{name}: {transport}"),
                     value,
                     written,
-                })
+                    colour,
+                }
             })
-            .collect();
-        draw(title, &bars, &area)?;
-    }
-    area.present()?;
-    Ok(())
+        });
+        (title, bars.collect())
+    });
+    chart::draw(&panels, file)
 }
-
-struct Bar<'a> {
-    name: String,
-    column: &'a str,
-    value: f64,
-    written: String,
-}
-
-fn draw(title: &str, bars: &[Bar<'_>], area: &DrawingArea<SVGBackend<'_>, Shift>) -> Outcome<()> {
-    let text =
-        |size: i32, at: HPos| TextStyle::from(("sans-serif", size)).pos(Pos::new(at, VPos::Center));
-    let (width, _) = area.dim_in_pixel();
-    let room = f64::from(i32::try_from(width)? - NAMES - VALUES);
-    area.draw(&Text::new(title.to_owned(), (0, 12), text(14, HPos::Left)))?;
-    let longest = bars.iter().map(|bar| bar.value).fold(0.0, f64::max);
-    for (place, bar) in (0_i32..).zip(bars) {
-        let top = TITLE + place * ROW;
-        let middle = top + BAR / 2;
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "a place on a small picture"
-        )]
-        let length = (bar.value / longest * room) as i32;
-        let corners = [(NAMES, top), (NAMES + length.max(1), top + BAR)];
-        let name = Text::new(bar.name.clone(), (NAMES - 6, middle), text(13, HPos::Right));
-        area.draw(&name)?;
-        area.draw(&Rectangle::new(corners, colour(bar.column).filled()))?;
-        let right = (NAMES + length + 5, middle);
-        area.draw(&Text::new(bar.written.clone(), right, text(13, HPos::Left)))?;
-    }
-    Ok(())
-}
-
-/// Returns the colour of a bar. Iroh is highlighted, and raw iroh is muted.
-fn colour(column: &str) -> RGBColor {
-    match column {
-        "iroh" => RGBColor(0xd9, 0x5f, 0x0e),
-        "dual" => RGBColor(0xfd, 0xae, 0x6b),
-        "grpc" => RGBColor(0x31, 0x82, 0xbd),
-        _ => RGBColor(0xbd, 0xbd, 0xbd),
-    }
-}
-
-const WIDTH: u32 = 1040;
-const HEIGHT: u32 = 860;
-/// Layout in pixels: height of a title, width of the labels, width of the values, distance of the bars, and height of a bar.
-const TITLE: i32 = 28;
-const NAMES: i32 = 190;
-const VALUES: i32 = 80;
-const ROW: i32 = 19;
-const BAR: i32 = 13;

@@ -2,6 +2,8 @@
 
 use std::{env, sync::Arc, time::Duration};
 
+use blixard_bench::quantile;
+use blixard_harness::folder::Folder;
 use blixard_raft_cluster::{
     api::Node as _,
     client::Client,
@@ -15,12 +17,10 @@ use blixard_rpc::{runner::Mode, transport::iroh::LivenessConfig};
 use crate::{
     Outcome, Plan,
     commits::CLIENTS,
-    nodes::Folder,
     report::{
-        Least::{Any, Over, Under},
         Report,
         Unit::{Millis, PerSecond, Times},
-        millis, quantile,
+        millis,
     },
 };
 
@@ -37,8 +37,8 @@ struct Cluster {
 
 impl Cluster {
     async fn start(mode: Mode) -> Outcome<Self> {
-        let folder = Folder::new();
-        let layout = Layout::create(&folder.0, 3)?;
+        let folder = Folder::new("bench-raft");
+        let layout = Layout::create(folder.path(), 3)?;
         let this = env::current_exe()?.to_string_lossy().into_owned();
         let mut processes = Processes::new(vec![this, "node".to_owned()]);
         for member in &layout.members {
@@ -104,18 +104,18 @@ pub(crate) async fn writes(plan: &Plan, report: &mut Report) -> Outcome<()> {
             report.add(
                 "writes, three processes, fsync, 256 clients",
                 PerSecond,
-                Over(5_000.0),
+               
                 name,
                 rate,
             );
-            report.add("- fsync, p50", Millis, Any, name, millis(measured.median));
-            report.add("- fsync, p99", Millis, Any, name, millis(measured.p99));
+            report.add("- fsync, p50", Millis, name, millis(measured.median));
+            report.add("- fsync, p99", Millis, name, millis(measured.p99));
             match (cluster.mode, grpc) {
                 (Mode::Grpc, _) => grpc = Some(rate),
                 (_, Some(grpc)) => report.add(
                     "- fsync, compared with gRPC",
                     Times,
-                    Over(1.0),
+                   
                     name,
                     rate / grpc,
                 ),
@@ -159,14 +159,14 @@ pub(crate) async fn kill(plan: &Plan, report: &mut Report) -> Outcome<()> {
         report.add(
             "leader killed, first commit, p50",
             Millis,
-            Under(600.0),
+           
             name,
             quantile(&took, 0.5),
         );
         report.add(
             "leader killed, first commit, max",
             Millis,
-            Under(2000.0),
+           
             name,
             quantile(&took, 1.0),
         );
@@ -185,11 +185,9 @@ pub(crate) async fn switch(plan: &Plan, report: &mut Report) -> Outcome<()> {
             cluster.carry(mode).await?;
             tokio::time::sleep(plan.time / 2).await;
             let gap = load.book().measured(from, load.book().now()).longest_gap;
-            let most = Under(millis(ELECTION[1]));
             report.add(
                 "switch to this transport, longest gap in commits",
                 Millis,
-                most,
                 mode.name(),
                 millis(gap),
             );

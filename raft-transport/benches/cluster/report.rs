@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, io, path::Path, time::Duration};
 
+use blixard_bench::median;
 use blixard_rpc::runner::Mode;
 
 /// Results of a run, in the order of the first measurement.
@@ -15,7 +16,6 @@ pub(crate) struct Report {
 struct Line {
     what: String,
     unit: Unit,
-    least: Least,
     /// Results of all rounds, by column.
     samples: BTreeMap<String, Vec<f64>>,
 }
@@ -45,16 +45,6 @@ impl Unit {
         (Self::Times, "times"),
         (Self::Count, "count"),
     ];
-}
-
-/// Target for a result.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Least {
-    /// Minimum value.
-    Over(f64),
-    /// Maximum value.
-    Under(f64),
-    Any,
 }
 
 impl Report {
@@ -111,7 +101,7 @@ impl Report {
             return Vec::new();
         };
         let columns = self.columns.iter().filter_map(|column| {
-            let value = median(line.samples.get(column)?);
+            let value = median(line.samples.get(column)?.iter().copied());
             Some((column.as_str(), value, line.unit.write(value)))
         });
         columns.collect()
@@ -122,7 +112,6 @@ impl Report {
         &mut self,
         what: &str,
         unit: Unit,
-        least: Least,
         column: &'static str,
         value: f64,
     ) {
@@ -131,7 +120,6 @@ impl Report {
         let place = self.place(Line {
             what: what.to_owned(),
             unit,
-            least,
             samples: BTreeMap::new(),
         });
         let samples = &mut self.lines[place].samples;
@@ -162,24 +150,19 @@ impl Report {
         for column in &self.columns {
             let _ = write!(out, " {column} |");
         }
-        out += " at least |\n|---|";
+        out += "\n|---|";
         out += &"---:|".repeat(self.columns.len());
-        out += "---|\n";
+        out.push('\n');
         for line in &self.lines {
             let _ = write!(out, "| {} |", line.what);
             for column in &self.columns {
                 let cell = line
                     .samples
                     .get(column)
-                    .map_or_else(String::new, |samples| line.cell(samples));
+                    .map_or_else(String::new, |samples| line.unit.write(median(samples.iter().copied())));
                 let _ = write!(out, " {cell} |");
             }
-            let least = match line.least {
-                Least::Over(least) => line.unit.write(least),
-                Least::Under(most) => format!("at most {}", line.unit.write(most)),
-                Least::Any => String::new(),
-            };
-            let _ = writeln!(out, " {least} |");
+            out.push('\n');
         }
         out
     }
@@ -193,45 +176,23 @@ impl Line {
                 .find(|it| it.0 == unit)
                 .map_or("", |it| it.1)
         };
-        let least = match self.least {
-            Least::Over(least) => format!("over {least}"),
-            Least::Under(most) => format!("under {most}"),
-            Least::Any => "any".to_owned(),
-        };
         let samples: Vec<String> = samples.iter().map(f64::to_string).collect();
         let (what, unit, samples) = (&self.what, name(self.unit), samples.join(" "));
-        format!("{what}\t{unit}\t{least}\t{column}\t{samples}\n")
+        format!("{what}\t{unit}\t{column}\t{samples}\n")
     }
 
     fn read(text: &str) -> Option<(Self, String, Vec<f64>)> {
         let parts: Vec<&str> = text.split('\t').collect();
-        let [what, unit, least, column, samples] = parts[..] else {
+        let [what, unit, column, samples] = parts[..] else {
             return None;
-        };
-        let least = match least.split_once(' ') {
-            Some(("over", least)) => Least::Over(least.parse().ok()?),
-            Some(("under", most)) => Least::Under(most.parse().ok()?),
-            _ => Least::Any,
         };
         let line = Self {
             what: what.to_owned(),
             unit: Unit::ALL.iter().find(|it| it.1 == unit)?.0,
-            least,
             samples: BTreeMap::new(),
         };
         let samples = samples.split(' ').map(|it| it.parse().ok());
         Some((line, column.to_owned(), samples.collect::<Option<_>>()?))
-    }
-
-    fn cell(&self, samples: &[f64]) -> String {
-        let value = median(samples);
-        let misses = match self.least {
-            Least::Over(least) => value < least,
-            Least::Under(most) => value > most,
-            Least::Any => false,
-        };
-        let mark = if misses { "!" } else { "" };
-        format!("{}{mark}", self.unit.write(value))
     }
 }
 
@@ -248,22 +209,6 @@ impl Unit {
             Self::Count => format!("{value:.0}"),
         }
     }
-}
-
-/// Returns the median of `values`, which must not be empty.
-pub(crate) fn median(values: &[f64]) -> f64 {
-    quantile(values, 0.5)
-}
-
-/// Returns a quantile of `values`, or zero if there are none.
-pub(crate) fn quantile(values: &[f64], share: f64) -> f64 {
-    let mut values = values.to_vec();
-    values.sort_by(f64::total_cmp);
-    let place = (values.len() as f64 * share) as usize;
-    values
-        .get(place.min(values.len().saturating_sub(1)))
-        .copied()
-        .unwrap_or_default()
 }
 
 pub(crate) fn millis(time: Duration) -> f64 {

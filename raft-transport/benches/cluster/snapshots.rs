@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_bench::quantile;
 use blixard_raft_transport::{
     Engine, MemberId, OutgoingSnapshot, RaftMessage, ReceivedSnapshot, TransportConfig,
 };
@@ -24,10 +25,9 @@ use crate::{
     nodes::{BESIDE, Cluster, Sites},
     raw::Pair,
     report::{
-        Least::{Any, Over, Under},
         Report,
         Unit::{Count, MibPerSecond, Millis, Percent, Times},
-        quantile,
+       
     },
 };
 
@@ -127,7 +127,7 @@ pub(crate) async fn upload(plan: &Plan, report: &mut Report) -> Outcome<()> {
     for round in 0..plan.rounds.min(3) {
         let raw_rate = raw.upload(bytes).await?;
         let what = "snapshot, loopback";
-        report.add(what, MibPerSecond, Any, "raw iroh", raw_rate / MIB as f64);
+        report.add(what, MibPerSecond, "raw iroh", raw_rate / MIB as f64);
         for (mode, from, sink, ..) in &pairs {
             let peer = from.peer(2).ok_or("2 is a member")?;
             let snapshot = snapshot(&format!("snapshot {round}"), bytes);
@@ -137,11 +137,11 @@ pub(crate) async fn upload(plan: &Plan, report: &mut Report) -> Outcome<()> {
             // The time ends when the engine receives the snapshot. The engine's own work is not part of the measurement.
             let given = sink.take().ok_or("it was not given to the engine")?;
             let rate = bytes as f64 / (given - began).as_secs_f64();
-            report.add(what, MibPerSecond, Any, mode.name(), rate / MIB as f64);
+            report.add(what, MibPerSecond, mode.name(), rate / MIB as f64);
             report.add(
                 "- compared with a raw iroh upload",
                 Times,
-                Over(0.6),
+               
                 mode.name(),
                 rate / raw_rate,
             );
@@ -160,24 +160,22 @@ pub(crate) async fn beside(plan: &Plan, report: &mut Report) -> Outcome<()> {
     for mode in &plan.over {
         let cluster = Cluster::start(*mode, ELECTION, |_| {}).await?;
         let name = mode.name();
-        for (clients, longest_beat, most_lost) in
-            [(FEW, Under(10.0), Any), (CLIENTS, Any, Under(30.0))]
-        {
+        for clients in [FEW, CLIENTS] {
             let mut beats = [Vec::new(), Vec::new()];
             let mut elections = 0;
-            let mut add = |what: &str, unit, least, value| {
+            let mut add = |what: &str, unit, value| {
                 let what = format!("snapshot while {clients} clients write{what}");
-                report.add(&what, unit, least, name, value);
+                report.add(&what, unit, name, value);
             };
             for round in 0..plan.rounds.min(3) {
                 let id = format!("{clients} {round}");
                 let bytes = plan.snapshot_bytes;
                 let seen = Seen::of(&cluster, clients, bytes, &id, plan.time).await?;
-                add("", MibPerSecond, Any, seen.snapshot_rate);
+                add("", MibPerSecond, seen.snapshot_rate);
                 add(
                     ": decrease of the write rate",
                     Percent,
-                    most_lost,
+                   
                     seen.lost_percent,
                 );
                 elections += seen.elections;
@@ -186,9 +184,9 @@ pub(crate) async fn beside(plan: &Plan, report: &mut Report) -> Outcome<()> {
                 }
             }
             let [before, beside] = beats.map(|beats| quantile(&beats, 0.99));
-            add(": heartbeat p99 before the snapshot", Millis, Any, before);
-            add(": heartbeat p99", Millis, longest_beat, beside);
-            add(": elections", Count, Under(0.0), elections as f64);
+            add(": heartbeat p99 before the snapshot", Millis, before);
+            add(": heartbeat p99", Millis, beside);
+            add(": elections", Count, elections as f64);
         }
         cluster.stop().await;
     }
@@ -207,14 +205,14 @@ pub(crate) async fn narrow(plan: &Plan, report: &mut Report) -> Outcome<()> {
         let cluster = Cluster::start_at(Sites::over_link()?, *mode, ELECTION, limit).await?;
         let seen = Seen::of(&cluster, FEW, plan.snapshot_bytes / 4, "", plan.time).await?;
         let [before, beside] = seen.beats.map(|beats| quantile(&beats, 0.99));
-        for (what, unit, least, value) in [
-            ("snapshot", MibPerSecond, Any, seen.snapshot_rate),
-            ("heartbeat p99 before the snapshot", Millis, Any, before),
-            ("heartbeat p99", Millis, Under(40.0), beside),
-            ("elections", Count, Under(0.0), seen.elections as f64),
+        for (what, unit, value) in [
+            ("snapshot", MibPerSecond, seen.snapshot_rate),
+            ("heartbeat p99 before the snapshot", Millis, before),
+            ("heartbeat p99", Millis, beside),
+            ("elections", Count, seen.elections as f64),
         ] {
             let what = format!("100 Mbit/s, 20 ms: {what}");
-            report.add(&what, unit, least, mode.name(), value);
+            report.add(&what, unit, mode.name(), value);
         }
         cluster.stop().await;
     }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Result, Status, status::OneLine};
+use blixard_rpc::{Result, Status, observe::LogLimiter, status::OneLine};
 use futures_util::future::join_all;
 use openraft::{
     BasicNode, RaftTypeConfig,
@@ -26,7 +26,6 @@ use super::{
     codec::{decode, encode},
     disk::Space,
     inquiry::{inquiry, is_inquiry, lease_inquiry},
-    log_limit::LogLimit,
     log_store::LogStore,
     member_info::MemberInfo,
     store_id::StoreId,
@@ -72,8 +71,8 @@ struct FolderState {
     space: OnceLock<Space>,
     ask: OnceLock<AskMember>,
     electorate: OnceLock<Electorate>,
-    lost_line: LogLimit,
-    doubt_line: LogLimit,
+    lost_line: LogLimiter<60>,
+    doubt_line: LogLimiter<60>,
 }
 
 type Confirm = BoxFuture<'static, io::Result<()>>;
@@ -140,8 +139,8 @@ impl Folder {
             space: OnceLock::new(),
             ask: OnceLock::new(),
             electorate: OnceLock::new(),
-            lost_line: LogLimit::default(),
-            doubt_line: LogLimit::default(),
+            lost_line: LogLimiter::new(),
+            doubt_line: LogLimiter::new(),
         }))
     }
 
@@ -181,7 +180,7 @@ impl Folder {
         }
         *lock(&self.0.expected) = Some(expected);
         let problem = self.lost(me, expected);
-        if self.0.lost_line.permits() {
+        if self.0.lost_line.permit().is_some() {
             tracing::error!("{problem}");
         }
         Err(Status::failed_precondition(problem))
@@ -228,7 +227,7 @@ impl Folder {
 
     fn report_doubt(&self) {
         if let Some(electorate) = self.0.electorate.get()
-            && self.0.doubt_line.permits()
+            && self.0.doubt_line.permit().is_some()
         {
             let problem = self.doubted(electorate.me);
             tracing::warn!("{problem}");

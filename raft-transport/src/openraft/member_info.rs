@@ -162,14 +162,10 @@ fn unescaped(value: &str) -> String {
 
 /// Parses a key of 32 bytes, written as hexadecimal digits.
 fn parse_key(text: &str) -> Option<[u8; 32]> {
-    let mut key = [0; 32];
-    if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
+    match text.parse() {
+        Ok(KeyId::Ed25519(key)) => Some(key),
+        _ => None,
     }
-    for (place, byte) in key.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[place * 2..place * 2 + 2], 16).ok()?;
-    }
-    Some(key)
 }
 
 const STORE: &str = "store";

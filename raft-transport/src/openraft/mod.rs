@@ -13,7 +13,6 @@ mod engine;
 mod folder;
 mod format;
 mod inquiry;
-mod log_limit;
 mod log_store;
 mod log_tail;
 mod log_writer;

@@ -2,6 +2,8 @@
 
 use std::{fmt, str::FromStr};
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+
 use super::Peer;
 use crate::status::Status;
 
@@ -40,7 +42,7 @@ impl fmt::Display for KeyId {
         if matches!(self, Self::Sha256(_)) {
             f.write_str(SHA256)?;
         }
-        bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(bytes, f)
     }
 }
 
@@ -70,17 +72,8 @@ const SHA256: &str = "sha256:";
 
 /// Reads `N` bytes from twice as many hexadecimal digits.
 pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digits = text.as_bytes();
-    if digits.len() != 2 * N {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        let high = char::from(pair[0]).to_digit(16)?;
-        let low = char::from(pair[1]).to_digit(16)?;
-        *byte = u8::try_from(high << 4 | low).ok()?;
-    }
-    Some(bytes)
+    let digits = (text.len() == 2 * N).then_some(text.as_bytes())?;
+    HEXLOWER_PERMISSIVE.decode(digits).ok()?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -98,6 +91,8 @@ mod tests {
             assert_eq!(text.parse::<KeyId>().unwrap(), id);
             assert_eq!(id.to_string(), text);
         }
+        assert_eq!(from_hex("0A0b"), Some([10, 11]));
+        assert_eq!(from_hex::<1>("+a"), None);
         for wrong in ["", "sha256:", "sha512:0a", &digits[1..], &"ü".repeat(32)] {
             let status = wrong.parse::<KeyId>().unwrap_err();
             assert!(status.message().contains("sha256"), "{status}");

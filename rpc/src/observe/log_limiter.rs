@@ -1,44 +1,54 @@
-//! [`LogLimiter`]: limits the rate of a log message.
+//! [`LogLimiter`]: limits the rate of a log line.
 
 use std::{
     sync::{
         OnceLock,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use tokio::time::Instant;
 
-/// Permits a log message at most once per [`INTERVAL`](Self::INTERVAL), and counts the messages that were suppressed. It takes no lock,
-/// because all connections of a server share it.
-#[derive(Debug)]
-pub(crate) struct LogLimiter {
-    /// Time of the first message.
+/// Permits at most `LINES` log lines in `SECONDS` seconds, and counts the suppressed lines.
+///
+/// The limiter takes no lock, because all connections of a server may share it.
+#[derive(Debug, Default)]
+pub struct LogLimiter<const SECONDS: u64 = 1, const LINES: u8 = 1> {
+    /// Time of the first line.
     origin: OnceLock<Instant>,
-    /// Earliest time of the next message, in microseconds since `origin`.
-    next: AtomicU64,
-    suppressed: AtomicUsize,
+    /// End of the window in milliseconds since `origin`, and in the lowest byte the number of its
+    /// lines. One word holds both, so that only one thread can start the next window.
+    window: AtomicU64,
+    suppressed: AtomicU64,
 }
 
-impl LogLimiter {
-    /// Minimum interval between two messages.
-    pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
-
-    pub(crate) const fn new() -> Self {
+impl<const SECONDS: u64, const LINES: u8> LogLimiter<SECONDS, LINES> {
+    /// Creates a limiter whose first window starts with the first line.
+    #[must_use]
+    pub const fn new() -> Self {
         Self {
             origin: OnceLock::new(),
-            next: AtomicU64::new(0),
-            suppressed: AtomicUsize::new(0),
+            window: AtomicU64::new(0),
+            suppressed: AtomicU64::new(0),
         }
     }
 
-    /// Returns the number of messages that were suppressed since the last permitted one, or `None` if this message must be suppressed too.
-    pub(crate) fn permit(&self) -> Option<usize> {
-        let now = self.origin.get_or_init(Instant::now).elapsed();
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let if_due = |next| (micros(now) >= next).then(|| micros(now + Self::INTERVAL));
-        if self.next.fetch_update(Relaxed, Relaxed, if_due).is_ok() {
+    /// Returns the number of lines that were suppressed since the last permitted line, or `None`
+    /// if this line must be suppressed too.
+    pub fn permit(&self) -> Option<u64> {
+        self.permit_at(self.origin.get_or_init(Instant::now).elapsed())
+    }
+
+    fn permit_at(&self, elapsed: Duration) -> Option<u64> {
+        let now = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        let one_more = |window: u64| {
+            if now >= window >> 8 {
+                return Some((now.saturating_add(SECONDS * 1000) << 8) + 1);
+            }
+            (window & 0xff < u64::from(LINES)).then_some(window + 1)
+        };
+        if self.window.fetch_update(Relaxed, Relaxed, one_more).is_ok() {
             return Some(self.suppressed.swap(0, Relaxed));
         }
         self.suppressed.fetch_add(1, Relaxed);
@@ -48,33 +58,52 @@ impl LogLimiter {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::advance;
+
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
+
     #[tokio::test(start_paused = true)]
-    async fn one_message_per_interval_is_permitted() {
-        let limiter = LogLimiter::new();
+    async fn one_line_per_window_is_permitted() {
+        let limiter = LogLimiter::<60>::new();
         assert_eq!(limiter.permit(), Some(0));
+        advance(59 * SECOND).await;
         for _ in 0..5 {
             assert_eq!(limiter.permit(), None);
         }
-        tokio::time::advance(LogLimiter::INTERVAL).await;
+        advance(SECOND).await;
         assert_eq!(limiter.permit(), Some(5));
         assert_eq!(limiter.permit(), None);
     }
 
     #[test]
-    fn concurrent_messages_are_all_counted() {
-        let limiter = LogLimiter::new();
-        let count = || {
+    fn a_flood_is_limited_and_the_rest_is_counted() {
+        let limiter = LogLimiter::<1, 20>::new();
+        for _ in 0..20 {
+            assert_eq!(limiter.permit_at(Duration::ZERO), Some(0));
+        }
+        for _ in 0..1000 {
+            assert_eq!(limiter.permit_at(SECOND / 2), None);
+        }
+        assert_eq!(limiter.permit_at(SECOND), Some(1000));
+        assert_eq!(limiter.permit_at(SECOND), Some(0));
+    }
+
+    #[test]
+    fn concurrent_lines_share_the_limit_and_are_all_counted() {
+        let limiter = LogLimiter::<1, 20>::new();
+        let flood = || {
             (0..10_000)
-                .filter_map(|_| limiter.permit())
-                .map(|left_out| 1 + left_out)
-                .sum::<usize>()
+                .filter_map(|_| limiter.permit_at(Duration::ZERO))
+                .collect::<Vec<_>>()
         };
-        let logged = std::thread::scope(|scope| {
-            let other = scope.spawn(count);
-            count() + other.join().unwrap()
+        let lines = std::thread::scope(|scope| {
+            let other = scope.spawn(flood);
+            [flood(), other.join().unwrap()].concat()
         });
-        assert_eq!(logged + limiter.suppressed.into_inner(), 20_000);
+        assert_eq!(lines.len(), 20);
+        let suppressed = lines.iter().sum::<u64>() + limiter.permit_at(SECOND).unwrap();
+        assert_eq!(suppressed + 20, 20_000);
     }
 }

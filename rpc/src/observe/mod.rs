@@ -9,7 +9,9 @@ mod propagate;
 mod registry;
 
 pub use family::Family;
-pub(crate) use log_limiter::LogLimiter;
+// Shared with the crates of this workspace. Not part of the public interface.
+#[doc(hidden)]
+pub use log_limiter::LogLimiter;
 pub(crate) use metrics::MethodMetrics;
 pub use metrics::{Metrics, Side};
 pub(crate) use oneway::oneway_dropped;

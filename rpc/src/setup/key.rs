@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use data_encoding::HEXLOWER;
 use iroh::SecretKey;
 
 use crate::{
@@ -67,9 +68,7 @@ fn write_new(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let mut file = options.write(true).create_new(true).open(path)?;
-    let digits = SecretKey::generate()
-        .to_bytes()
-        .map(|byte| format!("{byte:02x}"));
-    writeln!(file, "{}", digits.concat())?;
+    let digits = HEXLOWER.encode(&SecretKey::generate().to_bytes());
+    writeln!(file, "{digits}")?;
     file.sync_all()
 }

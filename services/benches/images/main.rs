@@ -12,18 +12,16 @@ mod process;
 
 use std::{
     env,
-    error::Error,
     fs,
     io::Write as _,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use blixard_harness::seed::Seed;
+use blixard_bench::{Options, Outcome, median};
+use blixard_harness::{folder::Folder, seed::Seed};
 
 use self::process::{Got, Process};
-
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const MIB: u64 = 1 << 20;
 const PARTS: [&str; 5] = ["share-and-get", "two-providers", "links", "killed", "eight"];
@@ -31,36 +29,6 @@ const PARTS: [&str; 5] = ["share-and-get", "two-providers", "links", "killed", "
 struct Plan {
     mib: u64,
     rounds: usize,
-    only: Option<String>,
-}
-
-impl Plan {
-    fn from_args(args: &[String]) -> Outcome<Self> {
-        let mut plan = Self {
-            mib: 1024,
-            rounds: 3,
-            only: None,
-        };
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            let mut value = || args.next().ok_or("the option needs a value");
-            match arg.as_str() {
-                "--mib" => plan.mib = value()?.parse()?,
-                "--rounds" => plan.rounds = value()?.parse()?,
-                "--only" => plan.only = Some(value()?.clone()),
-                // Passed by cargo.
-                "--bench" => {}
-                other => {
-                    return Err(format!("unknown option {other}; the parts are {PARTS:?}").into());
-                }
-            }
-        }
-        Ok(plan)
-    }
-
-    fn has(&self, part: &str) -> bool {
-        self.only.as_ref().is_none_or(|only| part.contains(only))
-    }
 }
 
 fn main() -> Outcome<()> {
@@ -75,26 +43,33 @@ fn main() -> Outcome<()> {
     {
         return two_links(mib.parse()?, rounds.parse()?);
     }
-    let plan = Plan::from_args(&args)?;
-    let folder = Folder::new()?;
-    let image = folder.0.join("image");
+    let options = Options::parse(&args, &PARTS, &["--mib N", "--rounds N"])?;
+    if options.has("--list") {
+        return Ok(());
+    }
+    let plan = Plan {
+        mib: options.value("--mib")?.unwrap_or(1024),
+        rounds: options.value("--rounds")?.unwrap_or(3),
+    };
+    let folder = Folder::new("bench-images");
+    let image = folder.path().join("image");
     write(&image, plan.mib * MIB, 1)?;
-    if plan.has("share-and-get") {
+    if options.wants("share-and-get") {
         share_and_get(&plan, &folder, &image)?;
     }
-    if plan.has("two-providers") {
+    if options.wants("two-providers") {
         two_providers(&plan, &folder, &image)?;
     }
-    if plan.has("links") {
+    if options.wants("links") {
         let (mib, rounds) = (plan.mib.to_string(), plan.rounds.to_string());
         if !links::enter(&["links", &mib, &rounds])? {
             println!("\nnetwork links cannot be created here: see `links.rs` for the requirements");
         }
     }
-    if plan.has("killed") {
+    if options.wants("killed") {
         killed(&plan, &folder, &image)?;
     }
-    if plan.has("eight") {
+    if options.wants("eight") {
         eight(&plan, &folder)?;
     }
     Ok(())
@@ -111,8 +86,8 @@ fn share_and_get(plan: &Plan, folder: &Folder, image: &Path) -> Outcome<()> {
         // The first one in a round reads files that are not cached yet.
         let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
         for which in order {
-            let mut a = Process::begin(kinds[which], &folder.next()?, Some(image))?;
-            let mut b = Process::begin(kinds[which], &folder.next()?, None)?;
+            let mut a = Process::begin(kinds[which], &node_folder(folder)?, Some(image))?;
+            let mut b = Process::begin(kinds[which], &node_folder(folder)?, None)?;
             let (hash, seconds) = a.share()?;
             shared[which].push(plan.mib as f64 / seconds);
             let done = b.get(&hash, &[&a])?;
@@ -123,11 +98,11 @@ fn share_and_get(plan: &Plan, folder: &Folder, image: &Path) -> Outcome<()> {
                 more[1] = more[1].max(b.disk_bytes()? as f64 / size - 1.0);
             }
             drop((a, b));
-            folder.clear()?;
+            clear(folder)?;
         }
     }
     println!("\n{} MiB, from one provider", plan.mib);
-    println!("| | bare iroh-blobs, MiB/s | ours, MiB/s | ratio |\n|---|--:|--:|--:|");
+    println!("| | plain iroh-blobs, MiB/s | image service, MiB/s | ratio |\n|---|--:|--:|--:|");
     for (what, [bare, ours]) in [("share by reference", shared), ("get", got)] {
         let (bare, ours) = (median(bare), median(ours));
         println!("| {what} | {bare:.0} | {ours:.0} | {:.2} |", ours / bare);
@@ -152,8 +127,8 @@ fn two_providers(plan: &Plan, folder: &Folder, image: &Path) -> Outcome<()> {
 
 /// Like `two_providers`, but each provider has its own link. Runs in a network namespace.
 fn two_links(mib: u64, rounds: usize) -> Outcome<()> {
-    let folder = Folder::new()?;
-    let image = folder.0.join("image");
+    let folder = Folder::new("bench-images");
+    let image = folder.path().join("image");
     write(&image, mib * MIB, 1)?;
     links::make(3)?;
     println!(
@@ -175,7 +150,7 @@ fn one_and_two(
     let mut speeds = [Vec::new(), Vec::new()];
     for round in 0..rounds {
         let begin =
-            |place, image| Process::begin_by(command(place)?, "ours", &folder.next()?, image);
+            |place, image| Process::begin_by(command(place)?, "ours", &node_folder(folder)?, image);
         let (mut a, mut b) = (begin(1, Some(image))?, begin(2, Some(image))?);
         let (hash, _) = a.share()?;
         b.share()?;
@@ -187,7 +162,7 @@ fn one_and_two(
             speeds[providers - 1].push(mib as f64 / done.seconds);
         }
         drop((a, b));
-        folder.clear()?;
+        clear(folder)?;
     }
     let [one, two] = speeds.map(median);
     println!(
@@ -200,9 +175,9 @@ fn one_and_two(
 fn killed(plan: &Plan, folder: &Folder, image: &Path) -> Outcome<()> {
     let mut worst: i64 = 0;
     for round in 0..plan.rounds {
-        let mut a = Process::begin("ours", &folder.next()?, Some(image))?;
+        let mut a = Process::begin("ours", &node_folder(folder)?, Some(image))?;
         let (hash, _) = a.share()?;
-        let home = folder.next()?;
+        let home = node_folder(folder)?;
         let sent = a.sent_bytes()?;
         let at = plan.mib * MIB * (round as u64 + 1) / (plan.rounds as u64 + 1);
         let mut b = Process::begin("ours", &home, None)?;
@@ -223,7 +198,7 @@ fn killed(plan: &Plan, folder: &Folder, image: &Path) -> Outcome<()> {
             sent as f64 / (plan.mib * MIB) as f64
         );
         drop((a, b));
-        folder.clear()?;
+        clear(folder)?;
     }
     println!(
         "\nfetched again after kill -9: at most {:.1} MiB",
@@ -233,16 +208,16 @@ fn killed(plan: &Plan, folder: &Folder, image: &Path) -> Outcome<()> {
 }
 
 fn eight(plan: &Plan, folder: &Folder) -> Outcome<()> {
-    let image = folder.0.join("quarter");
+    let image = folder.path().join("quarter");
     let mib = plan.mib / 4;
     write(&image, mib * MIB, 2)?;
     for _ in 0..plan.rounds {
-        let mut origin = Process::begin("ours", &folder.next()?, Some(&image))?;
+        let mut origin = Process::begin("ours", &node_folder(folder)?, Some(&image))?;
         let (hash, _) = origin.share()?;
         let sent = origin.sent_bytes()?;
         let mut getters = Vec::new();
         for _ in 0..8 {
-            getters.push(Process::begin("ours", &folder.next()?, None)?);
+            getters.push(Process::begin("ours", &node_folder(folder)?, None)?);
         }
         for getter in &mut getters {
             getter.ask(&hash, &[&origin])?;
@@ -257,7 +232,7 @@ fn eight(plan: &Plan, folder: &Folder) -> Outcome<()> {
             "8 nodes get {mib} MiB: the origin sent {sent:.2} times the image, headers and all; the last had it after {slowest:.1} s"
         );
         drop((origin, getters));
-        folder.clear()?;
+        clear(folder)?;
     }
     Ok(())
 }
@@ -273,43 +248,21 @@ fn write(path: &PathBuf, bytes: u64, seed: u64) -> Outcome<()> {
     Ok(())
 }
 
-fn median(mut of: Vec<f64>) -> f64 {
-    of.sort_by(f64::total_cmp);
-    of.get(of.len() / 2).copied().unwrap_or_default()
+/// Creates a folder for the next node.
+fn node_folder(all: &Folder) -> Outcome<PathBuf> {
+    let number = fs::read_dir(all.path())?.count();
+    let folder = all.path().join(format!("node{number}"));
+    fs::create_dir_all(&folder)?;
+    Ok(folder)
 }
 
-/// Folder for all nodes. It is deleted when this value is dropped.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new() -> Outcome<Self> {
-        let folder = env::temp_dir().join(format!("blixard-images-{}", std::process::id()));
-        fs::create_dir_all(&folder)?;
-        Ok(Self(folder))
-    }
-
-    /// Creates a folder for the next node.
-    fn next(&self) -> Outcome<PathBuf> {
-        let number = fs::read_dir(&self.0)?.count();
-        let folder = self.0.join(format!("node{number}"));
-        fs::create_dir_all(&folder)?;
-        Ok(folder)
-    }
-
-    /// Deletes the folders of all nodes.
-    fn clear(&self) -> Outcome<()> {
-        for entry in fs::read_dir(&self.0)? {
-            let path = entry?.path();
-            if path.is_dir() {
-                fs::remove_dir_all(path)?;
-            }
+/// Deletes the folders of all nodes.
+fn clear(all: &Folder) -> Outcome<()> {
+    for entry in fs::read_dir(all.path())? {
+        let path = entry?.path();
+        if path.is_dir() {
+            fs::remove_dir_all(path)?;
         }
-        Ok(())
     }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+    Ok(())
 }

@@ -9,7 +9,6 @@ mod node;
 
 use std::{
     env,
-    error::Error,
     fs,
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
@@ -17,10 +16,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_bench::{Options, Outcome, quantile};
 use blixard_services::vm::{Change, DiskFormat, MigrationMode, VmEvent, VmState, Vms};
 use node::{Node, linux, pair, tiny};
-
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const PARTS: [&str; 7] = [
     "start-tiny",
@@ -34,42 +32,6 @@ const PARTS: [&str; 7] = [
 /// Number of machines that a new daemon adopts.
 const MANY: usize = 16;
 
-struct Plan {
-    times: Option<usize>,
-    only: Option<String>,
-}
-
-impl Plan {
-    fn from_args(args: &[String]) -> Outcome<Self> {
-        let mut plan = Self {
-            times: None,
-            only: None,
-        };
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            let mut value = || args.next().ok_or("the option needs a value");
-            match arg.as_str() {
-                "--times" => plan.times = Some(value()?.parse()?),
-                "--only" => plan.only = Some(value()?.clone()),
-                // Passed by cargo.
-                "--bench" => {}
-                other => {
-                    return Err(format!("unknown option {other}; the parts are {PARTS:?}").into());
-                }
-            }
-        }
-        Ok(plan)
-    }
-
-    /// Returns the number of repetitions of a part, or `None` if the part is not selected.
-    fn times(&self, part: &str, usual: usize) -> usize {
-        match self.only.as_ref().is_none_or(|only| part.contains(only)) {
-            true => self.times.unwrap_or(usual),
-            false => 0,
-        }
-    }
-}
-
 fn main() -> Outcome<()> {
     let args: Vec<String> = env::args().skip(1).collect();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -80,17 +42,23 @@ fn main() -> Outcome<()> {
     {
         return runtime.block_on(daemon(folder.as_ref()));
     }
-    let plan = Plan::from_args(&args)?;
+    let options = Options::parse(&args, &PARTS, &["--times N"])?;
+    if options.has("--list") {
+        return Ok(());
+    }
+    let given = options.value("--times")?;
+    // Parts that are not selected are repeated zero times.
+    let times = |part, usual| usize::from(options.wants(part)) * given.unwrap_or(usual);
     println!("| what | times | median | p95 | worst |\n|---|--:|--:|--:|--:|");
     runtime.block_on(async {
-        starts(plan.times("start-tiny", 100), "a tiny guest", &[]).await?;
+        starts(times("start-tiny", 100), "a tiny guest", &[]).await?;
         let files = ["vmlinuz", "initrd"];
-        starts(plan.times("start-linux", 40), "Linux", &files).await?;
-        crashes(plan.times("crash", 100)).await?;
-        adopted(plan.times("adopted", 20))?;
-        snapshots(plan.times("snapshot-linux", 20)).await?;
-        moves(plan.times("move-linux", 40)).await?;
-        disks(plan.times("move-disk", 5)).await
+        starts(times("start-linux", 40), "Linux", &files).await?;
+        crashes(times("crash", 100)).await?;
+        adopted(times("adopted", 20))?;
+        snapshots(times("snapshot-linux", 20)).await?;
+        moves(times("move-linux", 40)).await?;
+        disks(times("move-disk", 5)).await
     })
 }
 
@@ -299,11 +267,10 @@ async fn disks(times: usize) -> Outcome<()> {
     Ok(())
 }
 
-fn print(what: &str, mut took: Vec<Duration>) {
-    took.sort();
-    let at = |part: f64| {
-        let place = (took.len() as f64 * part).ceil() as usize;
-        let took = took[place.clamp(1, took.len()) - 1].as_secs_f64();
+fn print(what: &str, took: Vec<Duration>) {
+    let took: Vec<f64> = took.into_iter().map(|it| it.as_secs_f64()).collect();
+    let at = |share| {
+        let took = quantile(&took, share);
         match took < 1.0 {
             true => format!("{:.1} ms", took * 1000.0),
             false => format!("{took:.2} s"),

@@ -32,7 +32,6 @@
 mod access;
 mod caller;
 mod changes;
-mod denials;
 mod error;
 mod fields;
 mod peers;

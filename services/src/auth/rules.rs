@@ -1,16 +1,16 @@
 //! [`Rules`]: checks peers against the policy and their current roles.
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blixard_rpc::{
     Peer, Result, Status,
     call::{KeyId, Standing},
+    observe::LogLimiter,
 };
 
 use super::{
     changes::Changes,
-    denials::Denials,
     peers::{Peers, Roles},
     policy::{Needed, Policy},
     role::Role,
@@ -24,7 +24,7 @@ pub(super) struct Rules {
     pub(super) changes: Changes,
     /// Limits of the log for unknown and for known peers, in this order. They are separate, so that a flood of calls
     /// from unknown peers cannot hide denied calls of known peers.
-    denials: [Denials; 2],
+    denials: [LogLimiter<1, DENIALS_PER_SECOND>; 2],
 }
 
 impl Rules {
@@ -33,7 +33,7 @@ impl Rules {
             policy,
             peers: ArcSwap::from_pointee(peers),
             changes: Changes::new(),
-            denials: [Instant::now(); 2].map(Denials::new),
+            denials: Default::default(),
         }
     }
 
@@ -89,7 +89,7 @@ impl Rules {
         needed: Role,
         known: Option<(String, String)>,
     ) -> Status {
-        let line = self.denials[usize::from(known.is_some())].line(Instant::now());
+        let line = self.denials[usize::from(known.is_some())].permit();
         // The file of peers contains keys. A peer with a certificate is displayed by the name in the certificate.
         let key = peer.certificate().and_then(|_| KeyId::of(peer).next());
         let key = key.map(|key| key.to_string());
@@ -116,6 +116,9 @@ fn unknown(peer: &Peer) -> String {
         ),
     }
 }
+
+/// Maximum rate of log lines for denied calls, so that a peer cannot fill the disk.
+const DENIALS_PER_SECOND: u8 = 20;
 
 #[cfg(test)]
 mod tests {

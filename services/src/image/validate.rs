@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use blixard_rpc::{Result, Status};
+use data_encoding::HEXLOWER;
 use iroh::{EndpointAddr, EndpointId, RelayUrl, TransportAddr};
 
 use super::messages::{ImageFormat, Provider};
@@ -170,30 +171,12 @@ pub(super) fn provider(address: &EndpointAddr) -> Provider {
 }
 
 pub(super) fn hex(word: &Word) -> String {
-    let mut text = String::with_capacity(64);
-    for byte in word {
-        for half in [byte >> 4, byte & 15] {
-            text.extend(char::from_digit(half.into(), 16));
-        }
-    }
-    text
+    HEXLOWER.encode(word)
 }
 
 fn word(text: &str) -> Option<Word> {
-    let digit = |byte: u8| match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        _ => None,
-    };
-    let bytes = text.as_bytes();
-    if bytes.len() != 64 {
-        return None;
-    }
-    let mut word = [0; 32];
-    for (byte, pair) in word.iter_mut().zip(bytes.chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
-    }
-    Some(word)
+    let digits = (text.len() == 64).then_some(text.as_bytes())?;
+    HEXLOWER.decode(digits).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

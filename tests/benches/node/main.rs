@@ -10,6 +10,7 @@ mod operate;
 
 use std::{env, fs, num::NonZeroU32, path::Path, sync::Arc, time::Duration};
 
+use blixard_bench::{Options, Outcome};
 use blixard_node::{
     backup::{self, Nodes},
     init,
@@ -28,15 +29,15 @@ use blixard_tests::folder::Folder;
 use tokio::time::{Instant, sleep};
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-async fn main() {
-    let words: Vec<String> = env::args().collect();
-    let value = |name: &str| {
-        let at = words.iter().position(|word| word == name)?;
-        words.get(at + 1).cloned()
-    };
-    let mib: usize = value("--mib").map_or(1024, |it| it.parse().unwrap());
-    let only = value("--only");
-    let wanted = |part: &str| only.as_ref().is_none_or(|it| it == part);
+async fn main() -> Outcome<()> {
+    let args: Vec<String> = env::args().skip(1).collect();
+    let parts = ["idle", "backup", "replace", "restart", "operate"];
+    let options = Options::parse(&args, &parts, &["--mib N", "--archives FOLDER"])?;
+    if options.has("--list") {
+        return Ok(());
+    }
+    let mib: usize = options.value("--mib")?.unwrap_or(1024);
+    let wanted = |part: &str| options.wants(part);
 
     let mut cluster = Cluster::start().await;
     if wanted("idle") {
@@ -46,8 +47,8 @@ async fn main() {
         cluster.fill(mib).await;
     }
     if wanted("backup") {
-        let archives =
-            value("--archives").map_or_else(|| cluster.folder.path().to_owned(), Into::into);
+        let archives = options.value("--archives")?;
+        let archives = archives.unwrap_or_else(|| cluster.folder.path().to_owned());
         cluster.back_up(mib, &archives).await;
     }
     if wanted("replace") {
@@ -61,6 +62,7 @@ async fn main() {
         cluster.list().await;
         cluster.roll(&machines).await;
     }
+    Ok(())
 }
 
 struct Cluster {

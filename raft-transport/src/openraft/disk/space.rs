@@ -4,8 +4,10 @@ use std::{
     io,
     path::Path,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
+
+use blixard_rpc::observe::LogLimiter;
 
 use crate::state::lock;
 
@@ -17,6 +19,7 @@ pub(crate) struct Space(Arc<Shared>);
 struct Shared {
     waiting: Mutex<Waiting>,
     closed: Condvar,
+    log: LogLimiter<60>,
 }
 
 #[derive(Debug, Default)]
@@ -27,7 +30,6 @@ struct Waiting {
     snapshots: usize,
     /// Reason of the last failure.
     reason: String,
-    reported: Option<Instant>,
     is_closed: bool,
 }
 
@@ -86,7 +88,12 @@ impl Space {
             "{} cannot be written: {error}: make room on this disk",
             path.display()
         );
-        waiting.report();
+        if self.0.log.permit().is_some() {
+            tracing::error!(
+                reason = waiting.reason,
+                "the disk is full: the member waits, and continues when there is space"
+            );
+        }
         let waited = self
             .0
             .closed
@@ -94,22 +101,6 @@ impl Space {
         let (waiting, _): (MutexGuard<'_, Waiting>, _) =
             waited.unwrap_or_else(PoisonError::into_inner);
         !waiting.is_closed
-    }
-}
-
-impl Waiting {
-    /// Logs the reason, at most once in [`REPORT_INTERVAL`].
-    fn report(&mut self) {
-        if self
-            .reported
-            .is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL)
-        {
-            self.reported = Some(Instant::now());
-            tracing::error!(
-                reason = self.reason,
-                "the disk is full: the member waits, and continues when there is space"
-            );
-        }
     }
 }
 
@@ -125,8 +116,6 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two attempts to write a snapshot.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// Minimum time between two log lines about a full disk.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

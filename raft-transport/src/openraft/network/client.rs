@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque, fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration,
 };
 
-use blixard_rpc::{Status, status::OneLine};
+use blixard_rpc::{observe::LogLimiter, Status, status::OneLine};
 use futures_util::{
     FutureExt, Stream, StreamExt,
     future::{Either, join, select},
@@ -29,7 +29,6 @@ use crate::{
         codec::{decode, encode},
         folder::{Folder, store_of},
         format::{Decode, Encode},
-        log_limit::LogLimit,
         snapshot_file::SnapshotFile,
         store_id::StoreId,
         with_store::{Ballot, WithStore},
@@ -43,7 +42,7 @@ pub struct Clients<C, K = Transport> {
     me: MemberId,
     carry: K,
     folder: Option<Folder>,
-    refused_line: Arc<LogLimit>,
+    refused_line: Arc<LogLimiter<60>>,
     config: PhantomData<fn() -> C>,
 }
 
@@ -132,7 +131,7 @@ pub struct Client<C, K> {
     purpose: Purpose,
     carry: K,
     folder: Option<Folder>,
-    refused_line: Arc<LogLimit>,
+    refused_line: Arc<LogLimiter<60>>,
     config: PhantomData<fn() -> C>,
 }
 
@@ -224,7 +223,7 @@ where
     /// Converts an error of the transport into an error of the engine.
     fn map_error(&self, action: RPCTypes, within: Duration, error: SendError) -> RPCError<C> {
         if let SendError::Refused(status) = &error
-            && self.refused_line.permits()
+            && self.refused_line.permit().is_some()
         {
             tracing::warn!(member = self.to, reason = %OneLine(status.message()), "a member refuses the requests of this one");
         }

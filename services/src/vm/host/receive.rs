@@ -180,9 +180,9 @@ async fn fetch_bases(fetch: &Fetch, readers: &Readers, peer: &Peer, record: &Rec
 /// files that the machine uses.
 async fn check_files(readers: &Readers, peer: &Peer, offer: &TransferOffer) -> Result<()> {
     for file in &offer.files {
-        let hash = file.hash.iter().map(|byte| format!("{byte:02x}"));
+        let hash = data_encoding::HEXLOWER.encode(&file.hash);
         let name = format!("the file {:?}, which is shared as an image", file.name);
-        match readers.check(peer, hash.collect(), &name).await {
+        match readers.check(peer, hash, &name).await {
             Err(status) if status.code() != Code::NotFound => return Err(status),
             _ => {}
         }

@@ -9,10 +9,10 @@ use bytes::Buf;
 /// ```text
 /// length (3) | type (1) | flags (1) | stream (4) | payload (length)
 /// ```
-pub(super) const HEADER_BYTES: usize = 9;
+pub(crate) const HEADER_BYTES: usize = 9;
 
-/// Length of the connection preface, which a client sends before its first frame: `PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n`.
-const PREFACE_BYTES: usize = 24;
+/// The connection preface, which a client sends before its first frame.
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Maximum length of a GOAWAY's debug data that is stored.
 pub(crate) const MAX_DEBUG_DATA_BYTES: usize = 256;
@@ -30,7 +30,23 @@ pub(crate) struct FrameScanner {
     go_away: Option<Vec<u8>>,
 }
 
-/// An event that the scanner reports.
+/// Consecutive bytes that belong to one part of a frame.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Piece {
+    /// A header, or the bytes that complete one.
+    Header {
+        kind: u8,
+        flags: u8,
+        stream: u32,
+        payload_bytes: usize,
+    },
+    /// A part of the payload that follows the last header.
+    Payload,
+    /// The start of an incomplete header, or of the preface. The rest of the preface is a payload.
+    Other,
+}
+
+/// An event that [`FrameScanner::scan`] reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
     /// The header of a HEADERS frame on this stream.
@@ -64,40 +80,82 @@ impl GoAway {
 }
 
 const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub(crate) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const GO_AWAY: u8 = 7;
+pub(crate) const CONTINUATION: u8 = 9;
 
 /// An unassigned type. Receivers ignore such frames (RFC 9113, section 4.1).
 const IGNORED: u8 = 0xff;
 
 impl FrameScanner {
-    /// Scans the next bytes of the connection and reports the frames in them. If `report` returns
-    /// `false` for a header that lies within `bytes`, the frame gets a type that `h2` ignores.
+    /// Consumes the first piece of `bytes`, and returns the piece with its length. The length is
+    /// zero only if `bytes` is empty.
+    #[inline]
+    pub(crate) fn advance(&mut self, bytes: &[u8]) -> (Piece, usize) {
+        if self.payload_bytes > 0 {
+            let here = self.payload_bytes.min(bytes.len());
+            self.payload_bytes -= here;
+            return (Piece::Payload, here);
+        }
+        if let (0, Some(header)) = (self.header_bytes, bytes.first_chunk()) {
+            return (self.begin(*header), HEADER_BYTES);
+        }
+        let here = (HEADER_BYTES - self.header_bytes).min(bytes.len());
+        self.header[self.header_bytes..][..here].copy_from_slice(&bytes[..here]);
+        self.header_bytes += here;
+        if self.header_bytes < HEADER_BYTES {
+            return (Piece::Other, here);
+        }
+        self.header_bytes = 0;
+        (self.begin(self.header), here)
+    }
+
+    /// Consumes all of `bytes`.
+    pub(crate) fn skip(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            bytes = &bytes[self.advance(bytes).1..];
+        }
+    }
+
+    /// Returns whether the next byte starts a frame.
+    pub(crate) const fn is_between_frames(&self) -> bool {
+        self.header_bytes == 0 && self.payload_bytes == 0
+    }
+
+    /// Consumes all of `bytes`, and reports the frames in them. If `report` returns `false` for a
+    /// header that lies within `bytes`, the frame gets a type that `h2` ignores.
     pub(crate) fn scan(&mut self, mut bytes: &mut [u8], mut report: impl FnMut(Seen) -> bool) {
-        loop {
-            if self.payload_bytes > 0 {
-                let here = self.payload_bytes.min(bytes.len());
-                if self.go_away.is_some() {
-                    self.scan_go_away(&bytes[..here], &mut report);
-                }
-                self.payload_bytes -= here;
-                bytes = &mut bytes[here..];
-            }
-            if bytes.is_empty() {
-                return;
-            }
-            let here = (HEADER_BYTES - self.header_bytes).min(bytes.len());
-            match bytes.first_chunk_mut() {
-                Some(header) if self.header_bytes == 0 => self.begin(header, &mut report),
-                _ => {
-                    self.header[self.header_bytes..][..here].copy_from_slice(&bytes[..here]);
-                    self.header_bytes += here;
-                    if self.header_bytes == HEADER_BYTES {
-                        self.header_bytes = 0;
-                        self.begin(&mut { self.header }, &mut report);
+        while !bytes.is_empty() {
+            let (piece, here) = self.advance(bytes);
+            let seen = match piece {
+                Piece::Header {
+                    kind,
+                    flags,
+                    stream,
+                    payload_bytes,
+                } => match kind {
+                    DATA => Some(Seen::Data {
+                        stream,
+                        flags,
+                        payload_bytes,
+                    }),
+                    HEADERS => Some(Seen::Headers(stream)),
+                    RST_STREAM => Some(Seen::Reset(stream)),
+                    GO_AWAY if payload_bytes > 0 => {
+                        self.go_away = Some(Vec::new());
+                        None
                     }
+                    _ => None,
+                },
+                Piece::Payload if self.go_away.is_some() => {
+                    self.scan_go_away(&bytes[..here], &mut report);
+                    None
                 }
+                Piece::Payload | Piece::Other => None,
+            };
+            if seen.is_some_and(|seen| !report(seen)) && here == HEADER_BYTES {
+                bytes[3] = IGNORED;
             }
             bytes = &mut bytes[here..];
         }
@@ -112,32 +170,21 @@ impl FrameScanner {
         }
     }
 
-    fn begin(&mut self, header: &mut [u8; HEADER_BYTES], report: &mut impl FnMut(Seen) -> bool) {
-        // The connection preface. As a frame header, these letters would mean a length above `MAX_FRAME_BYTES`.
+    #[inline]
+    fn begin(&mut self, header: [u8; HEADER_BYTES]) -> Piece {
+        // The preface. As a frame header, these letters would mean a length above `MAX_FRAME_BYTES`.
         if header.starts_with(b"PRI") {
-            self.payload_bytes = PREFACE_BYTES - HEADER_BYTES;
-            return;
+            self.payload_bytes = PREFACE.len() - HEADER_BYTES;
+            return Piece::Other;
         }
-        let [a, b, c, kind, flags, stream @ ..] = *header;
+        let [a, b, c, kind, flags, stream @ ..] = header;
         self.payload_bytes = u32::from_be_bytes([0, a, b, c]) as usize;
-        // The first bit is reserved.
-        let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
-        let seen = match kind {
-            DATA => Seen::Data {
-                stream,
-                flags,
-                payload_bytes: self.payload_bytes,
-            },
-            HEADERS => Seen::Headers(stream),
-            RST_STREAM => Seen::Reset(stream),
-            GO_AWAY if self.payload_bytes > 0 => {
-                self.go_away = Some(Vec::new());
-                return;
-            }
-            _ => return,
-        };
-        if !report(seen) {
-            header[3] = IGNORED;
+        Piece::Header {
+            kind,
+            flags,
+            // The first bit is reserved.
+            stream: u32::from_be_bytes(stream) & (u32::MAX >> 1),
+            payload_bytes: self.payload_bytes,
         }
     }
 
@@ -148,7 +195,7 @@ impl FrameScanner {
         };
         let room = (8 + MAX_DEBUG_DATA_BYTES) - payload.len();
         payload.extend_from_slice(&bytes[..bytes.len().min(room)]);
-        if bytes.len() < self.payload_bytes {
+        if self.payload_bytes > 0 {
             return;
         }
         let payload = self.go_away.take().unwrap_or_default();
@@ -186,7 +233,7 @@ mod tests {
 
     #[test]
     fn frames_are_found_in_chunks_of_every_size() {
-        let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        let mut bytes = PREFACE.to_vec();
         bytes.extend(frame(4, 0, &[0; 6]));
         bytes.extend(frame(HEADERS, 1, &[7; 300]));
         bytes.extend(frame(DATA, 1, b""));
@@ -220,6 +267,19 @@ mod tests {
                 });
             }
             assert_eq!(seen, expected, "in chunks of {size}");
+        }
+    }
+
+    #[test]
+    fn frames_are_followed_however_they_are_cut() {
+        let sent = [&[1; 20][..], &[], &[2; 7]].map(|it| frame(DATA, 1, it)).concat();
+        for size in 1..=sent.len() {
+            let (mut scanner, mut at) = (FrameScanner::default(), 0);
+            for chunk in sent.chunks(size) {
+                scanner.skip(chunk);
+                at += chunk.len();
+                assert_eq!(scanner.is_between_frames(), [29, 38, 54].contains(&at), "{size}");
+            }
         }
     }
 

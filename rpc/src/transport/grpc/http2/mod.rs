@@ -15,6 +15,7 @@ mod wake_filter;
 mod windows;
 
 pub(super) use self::{
+    frame_scanner::{CONTINUATION, FrameScanner, HEADER_BYTES, HEADERS, PREFACE, Piece},
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
     metered::Metered,

@@ -347,7 +347,7 @@ async fn accept_all<L: Listener>(
             Err(_) => pending().await,
         }
     });
-    let failed = LogLimiter::new();
+    let failed: LogLimiter = LogLimiter::new();
     let until = loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {

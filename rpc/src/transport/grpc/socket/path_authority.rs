@@ -24,16 +24,9 @@ use std::{
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::forward_write::forward_write;
+use crate::transport::grpc::http2::{CONTINUATION, FrameScanner, HEADERS, Piece};
 
-/// Length of the connection preface, which precedes the first frame.
-const PREFACE_BYTES: usize = 24;
-
-/// Length of a frame header.
-const HEAD_BYTES: usize = 9;
-
-/// Types of frames with header blocks, and the flags of HEADERS frames.
-const HEADERS: u8 = 1;
-const CONTINUATION: u8 = 9;
+/// Flags of HEADERS frames.
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
@@ -59,7 +52,7 @@ pub(crate) struct PathAuthority<I> {
 impl<I> PathAuthority<I> {
     /// Wraps a connection before its first byte was read. If `is_local` is `false`, the data is not changed.
     pub(crate) fn new(io: I, is_local: bool) -> Self {
-        let rewriter = is_local.then(Rewriter::new);
+        let rewriter = is_local.then(Rewriter::default);
         Self { io, rewriter }
     }
 }
@@ -84,100 +77,69 @@ forward_write!(PathAuthority);
 /// Finds the header blocks in the bytes that a client sends. Malformed frames are passed on unchanged or garbled, and `h2` rejects them.
 ///
 /// ```text
-/// frame:   length (3) | type (1) | flags (1) | stream (4) | payload
 /// HEADERS: [padding length (1)] | [priority (5)] | fragment of the block | [padding]
 /// ```
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Rewriter {
-    /// The received part of a frame header, followed by the padding length if the frame is padded.
-    head: [u8; HEAD_BYTES + 1],
-    head_len: usize,
-    /// Number of bytes to skip before the fragment.
-    skipped: usize,
-    /// Remaining bytes of the header block fragment.
-    fragment: usize,
-    /// Number of bytes to skip after the fragment.
-    padding: usize,
+    scanner: FrameScanner,
+    /// Bytes until the end of the fragment. Zero in frames without a header block.
+    remaining: usize,
+    /// Whether the next byte is the padding length.
+    is_padded: bool,
+    /// Remaining bytes of the priority.
+    priority: usize,
     block: Block,
 }
 
 impl Rewriter {
-    const fn new() -> Self {
-        Self {
-            head: [0; HEAD_BYTES + 1],
-            head_len: 0,
-            skipped: PREFACE_BYTES,
-            fragment: 0,
-            padding: 0,
-            block: Block::Field,
-        }
-    }
-
     /// Rewrites the next bytes of the connection. Frames and chunks need not be aligned.
     fn rewrite(&mut self, mut bytes: &mut [u8]) {
         while !bytes.is_empty() {
-            let len = match (self.skipped, self.fragment) {
-                (0, 0) => 1,
-                (0, remaining) | (remaining, _) => remaining.min(bytes.len()),
-            };
-            let (part, rest) = mem::take(&mut bytes).split_at_mut(len);
-            bytes = rest;
-            if self.skipped > 0 {
-                self.skipped -= len;
-            } else if self.fragment > 0 {
-                for byte in part {
-                    self.block = self.block.after(byte);
+            let (piece, len) = self.scanner.advance(bytes);
+            match piece {
+                Piece::Header {
+                    kind: kind @ (HEADERS | CONTINUATION),
+                    flags,
+                    payload_bytes,
+                    ..
+                } => {
+                    let has = |flag| kind == HEADERS && flags & flag != 0;
+                    self.remaining = payload_bytes;
+                    self.is_padded = has(PADDED);
+                    self.priority = if has(PRIORITY) { 5 } else { 0 };
+                    if kind == HEADERS {
+                        self.block = Block::Field;
+                    }
                 }
-                self.fragment -= len;
-                if self.fragment == 0 {
-                    self.skipped = self.padding;
-                }
-            } else {
-                self.head[self.head_len] = part[0];
-                self.head_len += 1;
-                self.begin_frame();
+                Piece::Payload => self.rewrite_payload(&mut bytes[..len]),
+                Piece::Header { .. } | Piece::Other => {}
             }
+            bytes = &mut bytes[len..];
         }
     }
 
-    /// Starts the payload when the frame header is complete.
-    fn begin_frame(&mut self) {
-        if self.head_len < HEAD_BYTES {
-            return;
-        }
-        let [a, b, c, kind, flags, .., padding] = self.head;
-        let length = u32::from_be_bytes([0, a, b, c]) as usize;
-        let is_padded = kind == HEADERS && flags & PADDED != 0 && length > 0;
-        if is_padded && self.head_len == HEAD_BYTES {
-            return;
-        }
-        self.head_len = 0;
-        let (before, padding) = match kind {
-            HEADERS => {
-                self.block = Block::Field;
-                let priority = if flags & PRIORITY == 0 { 0 } else { 5 };
-                (priority, if is_padded { padding.into() } else { 0 })
-            }
-            CONTINUATION => (0, 0),
-            _ => {
-                self.skipped = length;
+    fn rewrite_payload(&mut self, bytes: &mut [u8]) {
+        for byte in bytes {
+            if self.remaining == 0 {
                 return;
             }
-        };
-        let payload = length - usize::from(is_padded);
-        self.skipped = payload.min(before);
-        self.padding = padding.min(payload - self.skipped);
-        self.fragment = payload - self.skipped - self.padding;
-        if self.fragment == 0 {
-            self.skipped += self.padding;
+            self.remaining -= 1;
+            if mem::take(&mut self.is_padded) {
+                self.remaining = self.remaining.saturating_sub(usize::from(*byte));
+            } else if self.priority > 0 {
+                self.priority -= 1;
+            } else {
+                self.block = self.block.after(byte);
+            }
         }
     }
 }
 
 /// The next element of a header block ([RFC 7541, section 6](https://www.rfc-editor.org/rfc/rfc7541#section-6)).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 enum Block {
     /// A field, or a size update of the dynamic table.
+    #[default]
     Field,
     /// Further bytes of an index or of a table size. The value is not needed.
     Number { is_literal: bool },
@@ -352,8 +314,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
-
-    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    use crate::transport::grpc::http2::PREFACE;
 
     fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
         let len = u8::try_from(payload.len()).unwrap();
@@ -455,9 +416,9 @@ mod tests {
         .concat();
         let mut frame = [PREFACE, &[0, 1, 0, HEADERS, 4, 0, 0, 0, 1]].concat();
         frame.extend(&fields);
-        frame[PREFACE_BYTES + 1..][..2].copy_from_slice(&(fields.len() as u16).to_be_bytes());
+        frame[PREFACE.len() + 1..][..2].copy_from_slice(&(fields.len() as u16).to_be_bytes());
         let mut rewritten = frame.clone();
-        Rewriter::new().rewrite(&mut rewritten);
+        Rewriter::default().rewrite(&mut rewritten);
         assert_eq!(rewritten, frame);
     }
 
@@ -465,8 +426,7 @@ mod tests {
     fn malformed_frames_do_not_panic() {
         let mut seed = 1_u32;
         for _ in 0..2000 {
-            let mut rewriter = Rewriter::new();
-            rewriter.skipped = 0;
+            let mut rewriter = Rewriter::default();
             for _ in 0..20 {
                 let mut bytes: Vec<u8> = (0..17)
                     .map(|_| {

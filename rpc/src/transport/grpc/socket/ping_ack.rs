@@ -24,6 +24,7 @@ use tokio::{
 };
 
 use super::forward_write::forward_write;
+use crate::transport::grpc::http2::{FrameScanner, HEADER_BYTES};
 
 /// Delay of the response to the ping.
 const DELAY: Duration = Duration::from_millis(100);
@@ -37,13 +38,6 @@ const PING_ACK: [u8; 17] = [
 pub(crate) struct DelayedPingAck<I> {
     io: I,
     drains: Arc<AtomicBool>,
-    frames: Frames,
-    /// Set while the connection drains and the response was not passed on.
-    held: Option<Box<Reordering>>,
-    is_passed: bool,
-}
-
-struct Reordering {
     order: Order,
     timer: Option<Pin<Box<Sleep>>>,
 }
@@ -54,12 +48,8 @@ impl<I> DelayedPingAck<I> {
         Self {
             io,
             drains: Arc::clone(drains),
-            frames: Frames {
-                missing: PREFACE_BYTES,
-                ..Frames::default()
-            },
-            held: None,
-            is_passed: false,
+            order: Order::default(),
+            timer: None,
         }
     }
 }
@@ -70,14 +60,7 @@ impl<I: AsyncRead + Unpin> DelayedPingAck<I> {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let missing = self.frames.missing;
-        let held = self.held.get_or_insert_with(|| {
-            Box::new(Reordering {
-                order: Order::new(missing),
-                timer: None,
-            })
-        });
-        let Reordering { order, timer } = &mut **held;
+        let Self { io, order, timer, .. } = self;
         loop {
             if order.ack == AckState::Reordering {
                 let timer = timer.get_or_insert_with(|| Box::pin(sleep(DELAY)));
@@ -88,15 +71,11 @@ impl<I: AsyncRead + Unpin> DelayedPingAck<I> {
             if !order.ready.is_empty() {
                 let taken = order.ready.len().min(out.remaining());
                 out.put_slice(&order.ready.split_to(taken));
-                if order.is_over() {
-                    self.held = None;
-                    self.is_passed = true;
-                }
                 return Poll::Ready(Ok(()));
             }
             let mut bytes = [0; 4096];
             let mut read = ReadBuf::new(&mut bytes);
-            ready!(Pin::new(&mut self.io).poll_read(cx, &mut read))?;
+            ready!(Pin::new(&mut *io).poll_read(cx, &mut read))?;
             if read.filled().is_empty() {
                 return Poll::Ready(Ok(()));
             }
@@ -111,117 +90,66 @@ impl<I: AsyncRead + Unpin> AsyncRead for DelayedPingAck<I> {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.is_passed {
-            return Pin::new(&mut self.io).poll_read(cx, out);
-        }
-        if self.drains.load(Ordering::Relaxed) && self.frames.header_bytes == 0 {
+        if self.drains.load(Ordering::Relaxed) {
+            if self.order.is_over() {
+                return Pin::new(&mut self.io).poll_read(cx, out);
+            }
             return self.poll_in_order(cx, out);
         }
         let before = out.filled().len();
         let polled = Pin::new(&mut self.io).poll_read(cx, out);
-        self.frames.pass(&out.filled()[before..]);
+        self.order.scanner.skip(&out.filled()[before..]);
         polled
     }
 }
 
 forward_write!(DelayedPingAck);
 
-/// Position of the frame boundaries in the data of a connection.
-#[derive(Clone, Copy, Debug, Default)]
-struct Frames {
-    /// Number of bytes until the next frame.
-    missing: usize,
-    /// The received part of an incomplete frame header.
-    header: [u8; HEADER_BYTES],
-    header_bytes: usize,
-}
-
-impl Frames {
-    /// Tracks bytes that are passed on unchanged.
-    fn pass(&mut self, mut bytes: &[u8]) {
-        while bytes.len() > self.missing {
-            bytes = &bytes[self.missing..];
-            self.missing = 0;
-            let taken = (HEADER_BYTES - self.header_bytes).min(bytes.len());
-            self.header[self.header_bytes..][..taken].copy_from_slice(&bytes[..taken]);
-            self.header_bytes += taken;
-            bytes = &bytes[taken..];
-            if self.header_bytes == HEADER_BYTES {
-                self.header_bytes = 0;
-                self.missing = payload_bytes(&self.header);
-            }
-        }
-        self.missing -= bytes.len();
-    }
-}
-
-/// Length of the connection preface that a client sends.
-const PREFACE_BYTES: usize = 24;
-
-const HEADER_BYTES: usize = 9;
-
-/// Returns the length of a frame's payload.
-fn payload_bytes(header: &[u8]) -> usize {
-    let length = [0, header[0], header[1], header[2]];
-    u32::from_be_bytes(length) as usize
-}
-
 /// Reorders the data of a draining connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Order {
     /// Data that can be passed on.
     ready: BytesMut,
     /// The beginning of a frame whose header is incomplete. `h2` cannot process it before the rest arrives.
     kept: BytesMut,
-    /// Remaining bytes of the frame that is being passed on.
-    missing: usize,
+    /// Position at the end of `ready`.
+    scanner: FrameScanner,
     ack: AckState,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum AckState {
+    #[default]
     Expected,
     Reordering,
     Passed,
 }
 
 impl Order {
-    fn new(missing: usize) -> Self {
-        Self {
-            ready: BytesMut::new(),
-            kept: BytesMut::new(),
-            missing,
-            ack: AckState::Expected,
-        }
-    }
-
     fn push(&mut self, bytes: &[u8]) {
         self.kept.extend_from_slice(bytes);
-        while self.ack != AckState::Passed {
-            let passed = self.kept.len().min(self.missing);
-            self.missing -= passed;
-            self.ready.unsplit(self.kept.split_to(passed));
-            if self.kept.len() < HEADER_BYTES {
-                return;
-            }
-            if self.ack == AckState::Expected && PING_ACK.starts_with(&self.kept[..HEADER_BYTES]) {
-                if self.kept.len() < PING_ACK.len() {
-                    return;
-                }
-                if self.kept.starts_with(&PING_ACK) {
+        while self.ack != AckState::Passed && !self.kept.is_empty() {
+            if self.scanner.is_between_frames() {
+                let is_expected = self.ack == AckState::Expected;
+                if is_expected && self.kept.starts_with(&PING_ACK) {
                     let _ = self.kept.split_to(PING_ACK.len());
                     self.ack = AckState::Reordering;
                     continue;
                 }
+                let may_be_ack = is_expected && PING_ACK.starts_with(&self.kept);
+                if may_be_ack || self.kept.len() < HEADER_BYTES {
+                    return;
+                }
             }
-            self.missing = HEADER_BYTES + payload_bytes(&self.kept);
+            let (_, passed) = self.scanner.advance(&self.kept);
+            self.ready.unsplit(self.kept.split_to(passed));
         }
         self.ready.unsplit(self.kept.split());
     }
 
     /// Passes the response on, unless a frame is incomplete.
     fn release_ack(&mut self) {
-        if self.ack == AckState::Reordering && self.missing == 0 {
+        if self.ack == AckState::Reordering && self.scanner.is_between_frames() {
             self.ack = AckState::Passed;
             self.ready.extend_from_slice(&PING_ACK);
             self.ready.unsplit(self.kept.split());
@@ -237,6 +165,7 @@ impl Order {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transport::grpc::http2::PREFACE;
 
     fn frame(payload: &[u8]) -> Vec<u8> {
         [&[0, 0, payload.len() as u8, 0, 0, 0, 0, 0, 1][..], payload].concat()
@@ -250,42 +179,31 @@ mod tests {
         let before = [frame(&PING_ACK), other.to_vec(), frame(&[0; 3])].concat();
         let (two, three) = (frame(&[2; 20]), frame(&[]));
         let sent = [&before[..], &PING_ACK, &two].concat();
-        for size in 1..=sent.len() {
-            // The drain begins within the first frame.
-            let mut frames = Frames::default();
-            frames.pass(&sent[..12]);
-            assert_eq!((frames.missing, frames.header_bytes), (14, 0));
-            let mut order = Order::new(frames.missing);
-            for chunk in sent[12..].chunks(size) {
+        // The drain begins within the header or the payload of the first frame.
+        for (size, start) in (1..=sent.len()).flat_map(|size| [(size, 4), (size, 12)]) {
+            let mut order = Order::default();
+            order.scanner.skip(&sent[..start]);
+            assert!(!order.scanner.is_between_frames());
+            for chunk in sent[start..].chunks(size) {
                 order.push(chunk);
-                if order.missing > 0 {
+                if !order.scanner.is_between_frames() {
                     order.release_ack();
                     assert_ne!(order.ack, AckState::Passed, "not within a frame");
                 }
             }
             order.release_ack();
             order.push(&three);
-            let expected = [&before[12..], &two, &PING_ACK, &three].concat();
+            let expected = [&before[start..], &two, &PING_ACK, &three].concat();
             assert_eq!(order.ready, expected, "chunks of {size}");
         }
     }
 
     #[test]
     fn whole_frames_never_wait() {
-        let mut order = Order::new(0);
+        let mut order = Order::default();
         let sent = frame(&[0; 5]);
         order.push(&sent);
         assert_eq!(order.ready, sent);
-    }
-
-    #[test]
-    fn frames_are_followed_however_they_are_cut() {
-        let sent = [frame(&[1; 20]), frame(&[]), frame(&[2; 7])].concat();
-        for size in 1..=sent.len() {
-            let mut frames = Frames::default();
-            sent.chunks(size).for_each(|chunk| frames.pass(chunk));
-            assert_eq!((frames.missing, frames.header_bytes), (0, 0), "{size}");
-        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -295,8 +213,8 @@ mod tests {
         let (mut client, server) = tokio::io::duplex(1024);
         let drains = Arc::default();
         let mut server = DelayedPingAck::new(server, &drains);
-        let mut bytes = [0; PREFACE_BYTES];
-        client.write_all(&bytes).await.unwrap();
+        let mut bytes = [0; PREFACE.len()];
+        client.write_all(PREFACE).await.unwrap();
         server.read_exact(&mut bytes).await.unwrap();
         drains.store(true, Ordering::Relaxed);
         client.write_all(&PING_ACK).await.unwrap();

@@ -10,9 +10,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use super::forward_write::forward_write;
-
-/// The connection preface of HTTP/2, which a client sends first.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+use crate::transport::grpc::http2::PREFACE;
 
 /// A connection whose first bytes can be inspected before they are read.
 pub(crate) struct Rewind<I> {

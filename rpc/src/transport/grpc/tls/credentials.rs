@@ -3,6 +3,7 @@
 //! Files may have a byte-order mark, UTF-16 text, indentation, or line breaks written as `\n`. None of these makes PEM ambiguous, so
 //! [`File::read`] accepts them all. The base64 content is decoded by rustls, which reads secrets in constant time.
 
+use der::{AnyRef, Decode as _, Tag, Tagged as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 
 use crate::status::{Result, Status};
@@ -215,25 +216,25 @@ fn instead(blocks: &[Block<'_>], wanted: &str) -> String {
 ///
 /// The length in the first bytes must match the size of the file, which does not happen with text.
 fn der_label(file: &[u8]) -> Option<&'static str> {
-    let (SEQUENCE, object, []) = element(file)? else {
+    let (Tag::Sequence, object, []) = element(file)? else {
         return None;
     };
     let (first, content, rest) = element(object)?;
     let second = element(rest).map(|(tag, ..)| tag);
     Some(match (first, second) {
-        (OBJECT_ID, _) => "PKCS7",
-        (INTEGER, Some(SEQUENCE)) if content == [3] => "PKCS12",
-        (INTEGER, Some(SEQUENCE)) => "PRIVATE KEY",
-        (INTEGER, Some(INTEGER)) => "RSA PRIVATE KEY",
-        (INTEGER, Some(OCTET_STRING)) => "EC PRIVATE KEY",
-        (SEQUENCE, Some(OCTET_STRING)) => ENCRYPTED_KEY,
-        (SEQUENCE, Some(BIT_STRING)) => "PUBLIC KEY",
-        (SEQUENCE, Some(SEQUENCE)) => {
+        (Tag::ObjectIdentifier, _) => "PKCS7",
+        (Tag::Integer, Some(Tag::Sequence)) if content == [3] => "PKCS12",
+        (Tag::Integer, Some(Tag::Sequence)) => "PRIVATE KEY",
+        (Tag::Integer, Some(Tag::Integer)) => "RSA PRIVATE KEY",
+        (Tag::Integer, Some(Tag::OctetString)) => "EC PRIVATE KEY",
+        (Tag::Sequence, Some(Tag::OctetString)) => ENCRYPTED_KEY,
+        (Tag::Sequence, Some(Tag::BitString)) => "PUBLIC KEY",
+        (Tag::Sequence, Some(Tag::Sequence)) => {
             let (tag, _, subject) = element(content)?;
             let (_, subject, _) = element(subject)?;
             match (tag, element(subject)) {
                 // A certificate request has version 0, followed by a name. A name is a sequence of sets.
-                (INTEGER, None | Some((SET, ..))) => "CERTIFICATE REQUEST",
+                (Tag::Integer, None | Some((Tag::Set, ..))) => "CERTIFICATE REQUEST",
                 _ => CERTIFICATE,
             }
         }
@@ -241,31 +242,10 @@ fn der_label(file: &[u8]) -> Option<&'static str> {
     })
 }
 
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const OCTET_STRING: u8 = 0x04;
-const OBJECT_ID: u8 = 0x06;
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-
 /// Splits the first element off DER data. Returns its tag, its content, and the rest.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (tag, rest) = der.split_first()?;
-    let (length, rest) = rest.split_first()?;
-    let (length, rest) = match *length {
-        length @ ..=0x7F => (length.into(), rest),
-        // Lengths over four bytes are not supported, since certificates and keys are smaller than 4 GiB.
-        length @ 0x81..=0x84 => {
-            let (bytes, rest) = rest.split_at_checked(usize::from(length & 0x7F))?;
-            let length = bytes
-                .iter()
-                .fold(0, |length, byte| length << 8 | usize::from(*byte));
-            (length, rest)
-        }
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((*tag, content, rest))
+pub(super) fn element(der: &[u8]) -> Option<(Tag, &[u8], &[u8])> {
+    let (first, rest) = AnyRef::from_der_partial(der).ok()?;
+    Some((first.tag(), first.value(), rest))
 }
 
 #[cfg(test)]
@@ -273,6 +253,12 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
+
+    const INTEGER: u8 = 0x02;
+    const BIT_STRING: u8 = 0x03;
+    const OCTET_STRING: u8 = 0x04;
+    const OBJECT_ID: u8 = 0x06;
+    const SEQUENCE: u8 = 0x30;
 
     /// A certificate, its key, and a certificate request, each in PEM and in DER.
     struct Made {

@@ -10,6 +10,7 @@
 //! the whole certificate lacks its private key. The authority is not trusted with the identity: it cannot create a link. Signatures for
 //! other purposes, such as those of TLS 1.3 with 64 leading spaces, never begin with [`CONTEXT`].
 
+use data_encoding::HEXLOWER;
 use webpki::EndEntityCert;
 
 use crate::call::{KeyId, from_hex};
@@ -33,8 +34,7 @@ pub fn key_link(
     public_key_der: &[u8],
     sign: impl FnOnce(&[u8]) -> [u8; 64],
 ) -> String {
-    let signature = sign(&message(public_key_der));
-    let digits: String = signature.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = HEXLOWER.encode(&sign(&message(public_key_der)));
     format!("{SCHEME}{}:{digits}", KeyId::Ed25519(*key))
 }
 

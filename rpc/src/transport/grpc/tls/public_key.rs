@@ -2,19 +2,15 @@
 
 use std::fmt;
 
+use der::{Decode as _, asn1::BitStringRef};
 use tokio_rustls::rustls::{
     crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
     pki_types::{CertificateDer, SubjectPublicKeyInfoDer, alg_id},
 };
 use webpki::EndEntityCert;
 
-use super::key_link::linked_key;
+use super::{credentials::element, key_link::linked_key};
 use crate::call::KeyId;
-
-/// First bytes of the `SubjectPublicKeyInfo` of an Ed25519 key ([RFC 8410](https://www.rfc-editor.org/rfc/rfc8410#section-4)).
-const ED25519: [u8; 12] = [
-    0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00,
-];
 
 /// Public key of any kind, as the `SubjectPublicKeyInfo` in a certificate.
 #[derive(Debug)]
@@ -41,8 +37,8 @@ impl PublicKey {
 
     /// Returns the key if it is an Ed25519 key, or the Ed25519 key that is linked to it.
     pub(crate) fn ed25519(&self) -> Option<[u8; 32]> {
-        let own = self.info.strip_prefix(&ED25519);
-        own.and_then(|key| key.try_into().ok()).or(self.linked)
+        let own = self.parts().filter(|(id, _)| **id == *alg_id::ED25519);
+        own.and_then(|(_, key)| key.try_into().ok()).or(self.linked)
     }
 
     /// Returns the SHA-256 of the key.
@@ -62,16 +58,25 @@ impl PublicKey {
         }
     }
 
+    /// Returns the content of the algorithm identifier, and the key.
+    fn parts(&self) -> Option<(&[u8], &[u8])> {
+        let (_, info, []) = element(&self.info)? else {
+            return None;
+        };
+        let (der::Tag::Sequence, algorithm, key) = element(info)? else {
+            return None;
+        };
+        Some((algorithm, BitStringRef::from_der(key).ok()?.as_bytes()?))
+    }
+
     fn kind(&self) -> &'static str {
         let kinds = [
             (alg_id::ECDSA_P256, "ECDSA key on P-256"),
             (alg_id::ECDSA_P384, "ECDSA key on P-384"),
             (alg_id::RSA_ENCRYPTION, "RSA key"),
         ];
-        // The algorithm follows the headers of two sequences, whose length depends on the size of the key.
-        let start = &self.info[..self.info.len().min(32)];
-        let has = |id: &[u8]| start.windows(id.len()).any(|part| part == id);
-        let known = kinds.iter().find(|(id, _)| has(id));
+        let algorithm = self.parts().map(|(algorithm, _)| algorithm);
+        let known = kinds.iter().find(|(id, _)| algorithm == Some(id));
         known.map_or("unknown kind of key", |(_, kind)| kind)
     }
 }
@@ -96,6 +101,11 @@ mod tests {
     use super::*;
     use crate::transport::grpc::tls::key_link;
 
+    /// First bytes of the `SubjectPublicKeyInfo` of an Ed25519 key (RFC 8410, section 4).
+    const ED25519: [u8; 12] = [
+        0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00,
+    ];
+
     fn key(info: &[u8]) -> PublicKey {
         PublicKey {
             info: info.to_vec().into(),
@@ -108,6 +118,12 @@ mod tests {
         let mut spki = ED25519.to_vec();
         spki.extend([7; 32]);
         assert_eq!(key(&spki).ed25519(), Some([7; 32]));
+        // An X25519 key, and a key with an unused bit.
+        for (at, byte) in [(8, 0x6e), (11, 1)] {
+            let mut other = spki.clone();
+            other[at] = byte;
+            assert_eq!(key(&other).ed25519(), None);
+        }
         spki.push(0);
         assert_eq!(key(&spki).ed25519(), None);
         assert!(key(&[]).to_string().starts_with("unknown kind of key"));

@@ -3,11 +3,10 @@
 //! Both ends are the same host. They listen at [`NEAR`] and connect to [`FAR`]. The device receives packets from `NEAR` to `FAR`, swaps the
 //! two addresses, and returns the packets to the kernel. Swapping the addresses changes no checksum.
 //!
-//! The link needs `/dev/net/tun`, and a network namespace without a loopback device, so that all packets use the link. The benchmark
-//! `peers` includes this file too.
+//! The link needs `/dev/net/tun`, and a network namespace without a loopback device, so that all packets use the link.
 
 use std::{
-    fs, io,
+    fmt, fs, io,
     net::Ipv4Addr,
     sync::{Arc, mpsc},
     thread,
@@ -18,18 +17,24 @@ use blixard_harness::seed::Seed;
 use tappers::{AddAddressV4, Netmask, Tun};
 
 /// Address at which both ends listen.
-pub(crate) const NEAR: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
+pub const NEAR: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 /// Address to which both ends connect.
-pub(crate) const FAR: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
+pub const FAR: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
 /// Kernel setting for the congestion control of TCP.
-pub(crate) const CONGESTION_CONTROL: &str = "/proc/sys/net/ipv4/tcp_congestion_control";
+pub const CONGESTION_CONTROL: &str = "/proc/sys/net/ipv4/tcp_congestion_control";
 
 /// TUN device of a link that does not forward packets yet.
-pub(crate) struct TunLink(Tun);
+pub struct TunLink(Tun);
+
+impl fmt::Debug for TunLink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TunLink").finish_non_exhaustive()
+    }
+}
 
 impl TunLink {
     /// Creates the device. Returns the link and the name of the device.
-    pub(crate) fn create() -> io::Result<(Self, String)> {
+    pub fn create() -> io::Result<(Self, String)> {
         let mut tun = Tun::new()?;
         let mut address = AddAddressV4::new(NEAR);
         address.set_netmask(NETMASK_BITS);
@@ -42,7 +47,7 @@ impl TunLink {
     }
 
     /// Starts to forward packets, of which `loss_percent` are dropped. The link exists until the process ends.
-    pub(crate) fn start(self, loss_percent: u64) {
+    pub fn start(self, loss_percent: u64) {
         let tun = Arc::new(self.0);
         let (sender, receiver) = mpsc::channel();
         thread::spawn({

@@ -1,0 +1,14 @@
+//! Harness that the benchmarks share: options, statistics, charts and a simulated link.
+
+pub mod chart;
+mod options;
+mod statistics;
+pub mod tun_link;
+
+pub use self::{
+    options::Options,
+    statistics::{median, quantile, spread},
+};
+
+/// Result of an operation that can fail.
+pub type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
