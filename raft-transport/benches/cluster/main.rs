@@ -1,4 +1,4 @@
-//! Benchmark of a cluster with three members over gRPC with mutual TLS, over iroh, and over both. `docs/RAFT_PERFORMANCE.md` contains the results.
+//! Benchmark of a cluster with three members over gRPC with mutual TLS, over iroh, and over both. `docs/PERFORMANCE.md` describes its parts.
 //!
 //! `cargo bench -p blixard-raft-transport` takes about 25 minutes. Options follow after `--`:
 //!

@@ -23,7 +23,7 @@
 //! # }
 //! ```
 //!
-//! Acknowledged changes are on disk. `docs/IMAGES.md` describes the operation and the performance.
+//! Acknowledged changes are on disk. `docs/IMAGES.md` describes the operation.
 
 mod api;
 #[cfg(all(feature = "image-host", unix))]
