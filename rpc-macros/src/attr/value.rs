@@ -56,7 +56,8 @@ fn duration(mut text: &str) -> Option<Duration> {
     let mut micros = 0_u64;
     loop {
         let (number, rest) = quantity(text)?;
-        let (name, rest) = rest.split_at(rest.find(|c| !char::is_alphabetic(c)).unwrap_or(rest.len()));
+        let (name, rest) =
+            rest.split_at(rest.find(|c| !char::is_alphabetic(c)).unwrap_or(rest.len()));
         // The search continues after the previous unit, so units must decrease.
         let (_, unit) = units.find(|(known, _)| *known == name)?;
         micros = micros.saturating_add(number.saturating_mul(*unit));

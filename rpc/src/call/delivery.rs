@@ -108,8 +108,8 @@ impl Deliveries {
         self.flush().await
     }
 
-    /// Makes a one-way call for a transport. If the program has built the request without a client,
-    /// the transport takes the place of the client. A gateway waits for the answer, because its
+    /// Makes a one-way call for a transport. If the program has built the request without a
+    /// generated client, the transport runs the call. A gateway waits for the answer, because its
     /// caller may flush.
     pub(crate) async fn carry<F>(
         &self,
@@ -122,7 +122,7 @@ impl Deliveries {
         if !Delivery::is_missing(&request) {
             return call(request).await;
         }
-        let delivery = Arc::<Delivery>::default();
+        let delivery = Delivery::of(&request).unwrap_or_default();
         delivery.attach(&mut request);
         let (method, executions) = (request.method.clone(), request.executions.clone());
         let mut expiry = Expiry::new(method.clone(), Side::Client, request.deadline, None)?;
@@ -170,6 +170,7 @@ impl Default for Deliveries {
 pub(crate) struct Delivery {
     /// The channels that the call has passed, and its number in each.
     channels: Mutex<Vec<(Arc<Deliveries>, u64)>>,
+    is_running: AtomicBool,
     /// Runtime that completes the call. Set when the request is queued.
     runtime: OnceLock<Handle>,
     on_queued: Notify,
@@ -188,6 +189,7 @@ impl Delivery {
         call: impl Future<Output = Result<Response>> + Send + 'static,
     ) -> Result<()> {
         let place = deliveries.place(method.path()).await?;
+        self.is_running.store(true, Ordering::Relaxed);
         let mut call = Box::pin(async move {
             let (_place, mut body) = (place, call.await?.body);
             while body.next().await.transpose()?.is_some() {}
@@ -228,9 +230,10 @@ impl Delivery {
         }
     }
 
-    /// Returns whether this program has built the request without a client.
+    /// Returns whether this program has built the request, and nothing [runs](Self::run) the call.
     pub(crate) fn is_missing(request: &Request) -> bool {
-        matches!(request.peer, Peer::Memory) && Self::of(request).is_none()
+        matches!(request.peer, Peer::Memory)
+            && Self::of(request).is_none_or(|it| !it.is_running.load(Ordering::Relaxed))
     }
 
     /// Adds the delivery to a request. The reference is weak, because a handler in the same process

@@ -175,8 +175,30 @@ impl<C: Dispatch> Client<C> {
         let delivery = Arc::<Delivery>::default();
         delivery.add_to(self.deliveries());
         let call = async {
+            let mut call = self.begin(method)?;
+            self.dispatch_one(&mut call, request, Some(&delivery)).await
+        };
+        if let Err(status) = call.await {
+            observe::oneway_dropped(method.path, &status);
+            delivery.fail(status);
+        }
+    }
+
+    /// Like [`oneway`](Self::oneway), but a clone of the client follows the queued call, and sends it again if the server refuses it.
+    /// Generated clients use this method.
+    pub async fn oneway_resent<Q: Send + 'static>(
+        &self,
+        method: &'static MethodDescriptor,
+        request: Q,
+    ) where
+        C: Clone,
+    {
+        let delivery = Arc::<Delivery>::default();
+        delivery.add_to(self.deliveries());
+        let call = async {
             let mut caller = self.begin(method)?;
-            let (client, carried, deadline) = (self.clone(), Arc::clone(&delivery), caller.deadline);
+            let (client, carried, deadline) =
+                (self.clone(), Arc::clone(&delivery), caller.deadline);
             let call = async move {
                 // A queued call outlives the handler that has made it, so it has no parent.
                 let mut call = Outgoing {
@@ -184,7 +206,10 @@ impl<C: Dispatch> Client<C> {
                     expiry: Expiry::new(Method::Known(method), Side::Client, deadline, None)?,
                     ..client.begin(method)?
                 };
-                Ok(client.dispatch_one(&mut call, request, Some(&carried)).await?.0)
+                Ok(client
+                    .dispatch_one(&mut call, request, Some(&carried))
+                    .await?
+                    .0)
             };
             let queued = delivery.run(self.deliveries(), Method::Known(method), call);
             caller.expiry.run(pin!(queued)).await

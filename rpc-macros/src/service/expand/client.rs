@@ -20,7 +20,11 @@ pub(super) fn client(service: &Service) -> TokenStream {
         .map(|(position, method)| call(service, method, position));
     let connect = connect(service).map(|_| quote!(, connect));
     // Where the trait is not imported, a call of such a method would silently reach the base instead.
-    let is_in_base = |it: &Method| ["flush", "close"].iter().any(|name| it.signature.ident.unraw() == name);
+    let is_in_base = |it: &Method| {
+        ["flush", "close"]
+            .iter()
+            .any(|name| it.signature.ident.unraw() == name)
+    };
     let base = service
         .methods
         .iter()
@@ -46,7 +50,10 @@ pub(super) fn connect(service: &Service) -> Option<TokenStream> {
 
 fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
     let cfgs = &method.cfgs;
-    let shape = common::shape(method);
+    let mut shape = common::shape(method);
+    if matches!(method.response, Response::Nothing) {
+        shape = Ident::new("oneway_resent", shape.span());
+    }
     let index = common::index(service, position);
     let signature = common::with_explicit_future(&client_signature(method));
     let (made, request) = match &method.request {

@@ -204,7 +204,7 @@ impl GrpcConnection {
     async fn call_oneway(&self, request: Request) -> Result<Response> {
         let this = self.clone();
         let call = |request: Request| async move {
-            Delivery::queued(&request, tokio::runtime::Handle::try_current().ok());
+            Delivery::queued(&request, Handle::try_current().ok());
             let refused = request.executions.send();
             this.call(request).await.inspect_err(refused)
         };
