@@ -172,8 +172,10 @@ pub use proto::Json;
 pub use proto::Postcard;
 pub use relay::Relay;
 pub use server::Router;
-pub use setup::{ConnectClient, connect};
 #[cfg(feature = "iroh")]
-pub use setup::{Reach, serve};
+pub use setup::Reach;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub use setup::serve;
+pub use setup::{ConnectClient, connect};
 pub use status::{Result, Status};
 pub use transport::Memory;

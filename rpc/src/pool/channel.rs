@@ -86,9 +86,9 @@ impl<C: Connect> Pool<C> {
 
     /// Creates a pool whose calls wait for a server that restarts, because they have no other server.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
-    pub(crate) fn waiting_for_restarts(connect: C) -> Self {
+    pub(crate) fn waiting_for_restarts(connect: C, config: PoolConfig) -> Self {
         const RESTART_TIME: Duration = Duration::from_secs(3);
-        Self::build(connect, PoolConfig::default(), RESTART_TIME)
+        Self::build(connect, config, RESTART_TIME)
     }
 
     fn build(connect: C, config: PoolConfig, restart_time: Duration) -> Self {

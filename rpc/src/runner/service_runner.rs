@@ -1,10 +1,10 @@
-//! [`ServiceRunner`]: serves a router on one or both transports, behind a [`Gate`] on each.
+//! [`ServiceRunner`]: serves a router on one or both transports, behind a [`Gate`](super::Gate) on each.
 
 #[cfg(feature = "grpc")]
 use std::net::SocketAddr;
 use std::{fmt, time::Duration};
 
-use super::{Gate, Migration, MigrationStrategy, Mode, Transport};
+use super::{Migration, MigrationStrategy, Mode, Transport};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcHandle, GrpcServer, Listener};
 #[cfg(feature = "iroh")]
@@ -16,7 +16,9 @@ use crate::{
 
 /// Serves a [`Router`] on gRPC, on iroh, or on both.
 ///
-/// Both transports serve the same handlers, each behind a [`Gate`] that enforces the [`Migration`]. A service can therefore be moved from
+/// This is the layer below [`serve`](crate::setup), for programs that open their own sockets.
+///
+/// Both transports serve the same handlers, each behind a [`Gate`](super::Gate) that enforces the [`Migration`]. A service can therefore be moved from
 /// one transport to the other while both are running. Calls in flight continue on their transport, and new calls are redirected.
 ///
 #[cfg_attr(all(feature = "iroh", feature = "grpc"), doc = "```no_run")]
@@ -110,7 +112,7 @@ impl ServiceRunner {
     /// # Panics
     /// Panics if called outside of a tokio runtime.
     pub fn start(self) -> Result<Running> {
-        check(&self.migration.current(), &self.router, self.mode)?;
+        let gates = Gates::new(self.router.clone(), self.mode, self.migration.clone())?;
         for transport in Transport::ALL {
             if self.mode.serves(transport) && !self.knows(transport) {
                 let name = transport.name();
@@ -120,35 +122,24 @@ impl ServiceRunner {
                 )));
             }
         }
-        let Self {
-            router,
-            mode,
-            migration,
-            ..
-        } = self;
+        let mode = self.mode;
         tracing::info!(
             mode = mode.name(),
-            services = router.services().len(),
+            services = self.router.services().len(),
             "serving"
         );
-        let gated = |transport| {
-            let gate = Gate::new(transport, migration.clone());
-            router.clone().layer(gate.for_callers_of(&router))
-        };
         Ok(Running {
             #[cfg(feature = "iroh")]
             iroh: self
                 .iroh
                 .filter(|_| mode.serves(Transport::Iroh))
-                .map(|begin| begin(gated(Transport::Iroh))),
+                .map(|begin| begin(gates.router(Transport::Iroh))),
             #[cfg(feature = "grpc")]
             grpc: self
                 .grpc
                 .filter(|_| mode.serves(Transport::Grpc))
-                .map(|begin| begin(gated(Transport::Grpc))),
-            router,
-            mode,
-            migration,
+                .map(|begin| begin(gates.router(Transport::Grpc))),
+            gates,
         })
     }
 
@@ -178,9 +169,7 @@ impl fmt::Debug for ServiceRunner {
 /// Handle of a running [`ServiceRunner`]. Dropping the handle does not stop the servers.
 #[derive(Debug)]
 pub struct Running {
-    router: Router,
-    mode: Mode,
-    migration: Migration,
+    gates: Gates,
     #[cfg(feature = "iroh")]
     iroh: Option<ServerHandle>,
     #[cfg(feature = "grpc")]
@@ -191,13 +180,13 @@ impl Running {
     /// Returns the mode.
     #[must_use]
     pub const fn mode(&self) -> Mode {
-        self.mode
+        self.gates.mode
     }
 
     /// Returns the migration. To change it, prefer [`apply`](Self::apply), which checks the new strategy first.
     #[must_use]
     pub const fn migration(&self) -> &Migration {
-        &self.migration
+        &self.gates.migration
     }
 
     /// Applies a new migration strategy. No call is lost: calls in flight continue on their transport, and new calls are redirected.
@@ -206,10 +195,7 @@ impl Running {
     /// Returns `INVALID_ARGUMENT` if the strategy names a service that does not exist, or leaves a service without a transport that is
     /// served. The current strategy remains in effect then.
     pub fn apply(&self, strategy: MigrationStrategy) -> Result<()> {
-        check(&strategy, &self.router, self.mode)?;
-        tracing::debug!(?strategy, "a migration strategy was applied");
-        self.migration.set(strategy);
-        Ok(())
+        self.gates.apply(strategy)
     }
 
     /// Returns the address with which clients dial this server over iroh, if iroh is served.
@@ -243,6 +229,39 @@ impl Running {
         };
         tokio::join!(iroh, grpc);
         tracing::info!("stopped serving");
+    }
+}
+
+/// A router, and the migration that its gates enforce.
+#[derive(Debug)]
+pub(crate) struct Gates {
+    router: Router,
+    mode: Mode,
+    migration: Migration,
+}
+
+impl Gates {
+    pub(crate) fn new(router: Router, mode: Mode, migration: Migration) -> Result<Self> {
+        check(&migration.current(), &router, mode)?;
+        Ok(Self {
+            router,
+            mode,
+            migration,
+        })
+    }
+
+    /// Returns the router behind the gate of `transport`.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn router(&self, transport: Transport) -> Router {
+        let gate = super::Gate::new(transport, self.migration.clone());
+        self.router.clone().layer(gate.for_callers_of(&self.router))
+    }
+
+    pub(crate) fn apply(&self, strategy: MigrationStrategy) -> Result<()> {
+        check(&strategy, &self.router, self.mode)?;
+        tracing::debug!(?strategy, "a migration strategy was applied");
+        self.migration.set(strategy);
+        Ok(())
     }
 }
 

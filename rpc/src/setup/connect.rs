@@ -2,19 +2,26 @@
 
 use std::fmt;
 
+use futures_util::future::select;
+
 #[cfg(feature = "iroh")]
 use super::endpoint::{Identity, Reach, Sockets, bind};
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConnector, GrpcPeer};
-#[cfg(feature = "iroh")]
-use crate::transport::iroh::{EndpointId, IrohConnector, IrohPeer, SecretKey};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 use crate::{dispatch::Connect, pool::Pool};
 use crate::{
     dispatch::{BoxFuture, Channel},
+    pool::PoolConfig,
+    runner::{DualChannel, Prefer},
     status::{Result, Status},
+};
+#[cfg(feature = "iroh")]
+use crate::{
+    link::LivenessConfig,
+    transport::iroh::{Endpoint, EndpointHandle, IrohConnector, IrohPeer, SecretKey},
 };
 
 /// Connects to a server. Awaiting the result returns a channel that [reconnects and retries](crate::Pool) on its own.
@@ -58,14 +65,22 @@ pub trait ConnectClient: Sized {
 #[must_use = "nothing happens until this value is awaited"]
 pub struct Connecting<T = Channel> {
     target: String,
+    other: Option<String>,
     wrap: fn(Channel) -> T,
     is_lazy: bool,
+    pool: Option<PoolConfig>,
     #[cfg(feature = "iroh")]
     identity: Identity,
     #[cfg(feature = "iroh")]
     reach: Option<Reach>,
     #[cfg(feature = "iroh")]
-    pub(super) server: Option<LocalServer>,
+    endpoint: Option<Endpoint>,
+    #[cfg(feature = "iroh")]
+    liveness: Option<LivenessConfig>,
+    #[cfg(feature = "iroh")]
+    server: Option<LocalServer>,
+    #[cfg(feature = "grpc")]
+    grpc: Option<GrpcConnector>,
     #[cfg(feature = "grpc-tls")]
     tls: Option<ClientTls>,
 }
@@ -74,16 +89,17 @@ pub struct Connecting<T = Channel> {
 #[cfg(feature = "iroh")]
 #[derive(Clone, Debug)]
 pub(super) struct LocalServer {
-    pub(super) id: EndpointId,
+    pub(super) endpoint: EndpointHandle,
     pub(super) memory: crate::transport::Memory<Channel>,
     pub(super) pool: Pool<IrohConnector>,
 }
 
 impl<T> Connecting<T> {
     fn new(target: &dyn fmt::Display, wrap: fn(Channel) -> T) -> Self {
-        let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
         Self {
-            target: target.to_string().trim_matches(is_padding).to_owned(),
+            target: trimmed(target),
+            other: None,
+            pool: None,
             wrap,
             is_lazy: false,
             #[cfg(feature = "iroh")]
@@ -91,7 +107,13 @@ impl<T> Connecting<T> {
             #[cfg(feature = "iroh")]
             reach: None,
             #[cfg(feature = "iroh")]
+            endpoint: None,
+            #[cfg(feature = "iroh")]
+            liveness: None,
+            #[cfg(feature = "iroh")]
             server: None,
+            #[cfg(feature = "grpc")]
+            grpc: None,
             #[cfg(feature = "grpc-tls")]
             tls: None,
         }
@@ -100,6 +122,42 @@ impl<T> Connecting<T> {
     /// Leaves the connection to the first call, so that a client can start before its server.
     pub fn lazy(mut self) -> Self {
         self.is_lazy = true;
+        self
+    }
+
+    /// Adds the address of the same server on the other transport: a URL for a ticket, or a ticket for a URL.
+    ///
+    /// The channel is a [`DualChannel`] that prefers the first target. It uses the second while the first is away, and follows services
+    /// that the server moves. Connecting succeeds if one of the two answers.
+    pub fn or(mut self, other: impl fmt::Display) -> Self {
+        self.other = Some(trimmed(&other));
+        self
+    }
+
+    /// Sets the limits, the retries and the back-off of the channel.
+    pub fn pool(mut self, config: PoolConfig) -> Self {
+        self.pool = Some(config);
+        self
+    }
+
+    /// Calls from an existing endpoint, which determines the key and the relays. The channel does not close the endpoint.
+    #[cfg(feature = "iroh")]
+    pub fn endpoint(mut self, endpoint: Endpoint) -> Self {
+        self.endpoint = Some(endpoint);
+        self
+    }
+
+    /// Sets when a silent server counts as lost on iroh.
+    #[cfg(feature = "iroh")]
+    pub fn liveness(mut self, liveness: LivenessConfig) -> Self {
+        self.liveness = Some(liveness);
+        self
+    }
+
+    /// Sets the keep-alive, the compression and the connect timeout of gRPC.
+    #[cfg(feature = "grpc")]
+    pub fn grpc(mut self, connector: GrpcConnector) -> Self {
+        self.grpc = Some(connector);
         self
     }
 
@@ -131,14 +189,49 @@ impl<T> Connecting<T> {
         self
     }
 
+    #[cfg(feature = "iroh")]
+    pub(super) fn through(mut self, server: Option<LocalServer>) -> Self {
+        self.server = server;
+        self
+    }
+
     async fn channel(&self) -> Result<Channel> {
-        let scheme = self
-            .target
+        let Some(other) = &self.other else {
+            let (channel, ready) = self.open(&self.target, true).await?;
+            if !self.is_lazy {
+                ready.await?;
+            }
+            return Ok(channel);
+        };
+        // Calls change to the second side at once, and wait there for a restart.
+        let (first, first_ready) = self.open(&self.target, false).await?;
+        let (second, second_ready) = self.open(other, true).await?;
+        let dual = match (self.target.contains(':'), other.contains(':')) {
+            (false, true) => DualChannel::preferring(Prefer::Iroh, first, second),
+            (true, false) => DualChannel::preferring(Prefer::Grpc, second, first),
+            _ => {
+                return Err(Status::invalid_argument(
+                    "`or` joins two transports: give one ticket or key, and one URL",
+                ));
+            }
+        };
+        if !self.is_lazy {
+            either(first_ready, second_ready).await?;
+        }
+        Ok(Channel::new(dual))
+    }
+
+    #[cfg_attr(
+        not(any(feature = "iroh", feature = "grpc")),
+        allow(unused_variables, reason = "there is no transport")
+    )]
+    async fn open(&self, target: &str, waits: bool) -> Result<(Channel, Ready)> {
+        let scheme = target
             .split_once("://")
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
         match scheme
             .as_deref()
-            .or_else(|| self.target.starts_with("unix:").then_some("unix"))
+            .or_else(|| target.starts_with("unix:").then_some("unix"))
         {
             #[cfg(not(feature = "grpc-tls"))]
             Some("https") => Err(needs_feature("an https address", "grpc-tls")),
@@ -147,72 +240,114 @@ impl<T> Connecting<T> {
             #[cfg(not(feature = "grpc"))]
             Some("unix") => Err(needs_feature("a Unix socket", "grpc")),
             #[cfg(feature = "grpc")]
-            Some(_) => self.over_grpc(self.target.parse()?).await,
+            Some(_) => self.over_grpc(target.parse()?, waits),
             #[cfg(feature = "iroh")]
-            None if !self.target.contains(':') => {
-                self.over_iroh(self.target.parse().map_err(|_| self.malformed())?)
-                    .await
+            None if !target.contains(':') => {
+                let peer = target.parse().map_err(|_| malformed(target))?;
+                self.over_iroh(peer, waits).await
             }
             #[cfg(not(feature = "iroh"))]
-            None if !self.target.contains(':') => Err(needs_feature("a ticket or a key", "iroh")),
-            _ => Err(self.malformed()),
+            None if !target.contains(':') => Err(needs_feature("a ticket or a key", "iroh")),
+            _ => Err(malformed(target)),
         }
     }
 
     #[cfg(feature = "iroh")]
-    async fn over_iroh(&self, peer: IrohPeer) -> Result<Channel> {
-        match (&self.server, &self.identity, &self.reach) {
-            (Some(server), Identity::New, _) if server.id == peer.id() => {
-                Ok(Channel::new(server.memory.clone()))
+    async fn over_iroh(&self, peer: IrohPeer, waits: bool) -> Result<(Channel, Ready)> {
+        let is_default = waits && self.pool.is_none() && self.liveness.is_none();
+        let endpoint = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
+            (Some(server), None, Identity::New, _) if server.endpoint.id() == peer.id() => {
+                let memory = Channel::new(server.memory.clone());
+                return Ok((memory, Box::pin(async { Ok(()) })));
             }
-            (Some(server), Identity::New, None) => self.pooled(&server.pool, peer).await,
-            (Some(_), ..) => Err(Status::invalid_argument(
-                "a server calls with its own key and relays; use `blixard_rpc::connect` to set others",
-            )),
-            (None, identity, reach) => {
+            (Some(server), None, Identity::New, None) if is_default => {
+                return Ok(pooled(&server.pool, peer));
+            }
+            (Some(server), None, Identity::New, None) => server.endpoint.clone(),
+            (Some(_), ..) => {
+                return Err(Status::invalid_argument(
+                    "a server calls with its own key and relays; use `blixard_rpc::connect` to set others",
+                ));
+            }
+            (None, Some(endpoint), Identity::New, None) => {
+                EndpointHandle::borrowed(endpoint.clone())
+            }
+            (None, Some(_), ..) => {
+                return Err(Status::invalid_argument(
+                    "an existing endpoint has its own key and relays; remove `key`, `key_file` and `reach`",
+                ));
+            }
+            (None, None, identity, reach) => {
                 let reach = reach.clone().unwrap_or_else(|| Reach::of(peer.address()));
-                let endpoint = bind(identity.key()?, &reach, Sockets::Port(0)).await?;
-                self.pooled(
-                    &Pool::waiting_for_restarts(IrohConnector::with_handle(endpoint)),
-                    peer,
-                )
-                .await
+                bind(identity.key()?, &reach, Sockets::Port(0)).await?
             }
-        }
+        };
+        let connector =
+            IrohConnector::with_handle(endpoint).liveness(self.liveness.unwrap_or_default());
+        Ok(pooled(&self.new_pool(connector, waits), peer))
     }
 
     #[cfg(feature = "grpc")]
-    async fn over_grpc(&self, peer: GrpcPeer) -> Result<Channel> {
-        let connector = GrpcConnector::new();
+    fn over_grpc(&self, peer: GrpcPeer, waits: bool) -> Result<(Channel, Ready)> {
+        let connector = self.grpc.clone().unwrap_or_default();
         #[cfg(feature = "grpc-tls")]
         let connector = match &self.tls {
             Some(tls) => connector.tls(tls.clone()),
-            None if peer.is_tls() => connector.tls(ClientTls::system_roots()?),
+            None if peer.is_tls() && !connector.has_tls() => {
+                connector.tls(ClientTls::system_roots()?)
+            }
             None => connector,
         };
-        self.pooled(&Pool::waiting_for_restarts(connector), peer)
-            .await
+        Ok(pooled(&self.new_pool(connector, waits), peer))
     }
 
+    /// Creates a pool. `waits` says whether its calls wait for the restart of a server.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
-    async fn pooled<C: Connect>(&self, pool: &Pool<C>, peer: C::Peer) -> Result<Channel> {
-        let channel = pool.channel(peer);
-        if !self.is_lazy {
-            channel.ready().await?;
-        }
-        Ok(Channel::new(channel))
-    }
-
-    fn malformed(&self) -> Status {
-        // Removes credentials, so that no password appears in logs.
-        let target = self.target.rsplit('@').next().unwrap_or_default();
-        Status::invalid_argument(if target.starts_with("endpoint") {
-            "the ticket is incomplete or was changed; copy the whole line that the server prints"
-                .to_owned()
+    fn new_pool<C: Connect>(&self, connector: C, waits: bool) -> Pool<C> {
+        let config = self.pool.unwrap_or_default();
+        if waits {
+            Pool::waiting_for_restarts(connector, config)
         } else {
-            format!("{target:?} is not a ticket, a key, or a URL such as http://localhost:50051")
-        })
+            Pool::with_config(connector, config)
+        }
     }
+}
+
+/// Connects a channel when it is awaited.
+type Ready = BoxFuture<'static, Result<()>>;
+
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+fn pooled<C: Connect>(pool: &Pool<C>, peer: C::Peer) -> (Channel, Ready) {
+    let pooled = pool.channel(peer);
+    let channel = Channel::new(pooled.clone());
+    (channel, Box::pin(async move { pooled.ready().await }))
+}
+
+/// Waits until one side is connected. If both fail, the error has both reasons.
+async fn either(first: Ready, second: Ready) -> Result<()> {
+    let (Err(one), other) = select(first, second).await.factor_first() else {
+        return Ok(());
+    };
+    other.await.map_err(|other| {
+        let message = format!("{}; {}", one.message(), other.message());
+        Status::new(other.code(), message).with_source(other)
+    })
+}
+
+fn trimmed(target: &dyn fmt::Display) -> String {
+    let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
+    target.to_string().trim_matches(is_padding).to_owned()
+}
+
+fn malformed(target: &str) -> Status {
+    // Removes credentials, so that no password appears in logs.
+    let target = target.rsplit('@').next().unwrap_or_default();
+    Status::invalid_argument(if target.starts_with("endpoint") {
+        "the ticket is incomplete or was changed; copy the whole line that the server prints"
+            .to_owned()
+    } else {
+        format!("{target:?} is not a ticket, a key, or a URL such as http://localhost:50051")
+    })
 }
 
 impl<T: 'static> IntoFuture for Connecting<T> {

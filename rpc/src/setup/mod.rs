@@ -6,8 +6,12 @@ mod endpoint;
 #[cfg(feature = "iroh")]
 mod key;
 #[cfg(feature = "iroh")]
+mod over_iroh;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 mod serve;
-#[cfg(feature = "iroh")]
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+mod serving;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 mod signal;
 
 pub use connect::{ConnectClient, Connecting, connect};
@@ -15,7 +19,9 @@ pub use connect::{ConnectClient, Connecting, connect};
 pub use endpoint::{RELAY_TIMEOUT, Reach};
 #[cfg(feature = "iroh")]
 pub use key::load_or_create_key;
-#[cfg(feature = "iroh")]
-pub use serve::{Serve, Serving, serve};
-#[cfg(feature = "iroh")]
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub use serve::{Serve, serve};
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub use serving::Serving;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use signal::Signals;

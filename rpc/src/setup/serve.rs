@@ -7,32 +7,22 @@ use std::{
     time::Duration,
 };
 
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    connect::{Connecting, LocalServer, connect},
-    endpoint::{Identity, Reach, Sockets, bind_when_free, wait_for_relay},
-    signal::Signals,
-};
+#[cfg(feature = "iroh")]
+use super::over_iroh::OverIroh;
+use super::{serving::Serving, signal::Signals};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{self, GrpcServer};
 use crate::{
-    call::{Peer, Request},
-    dispatch::{BoxFuture, Channel, Layer as _},
-    middleware::{Next, from_fn},
-    pool::Pool,
+    dispatch::BoxFuture,
+    runner::{Gates, Migration, Mode, Transport},
     server::Router,
     status::{Result, Status},
-    transport::{
-        Memory,
-        iroh::{
-            Endpoint, EndpointId, IrohConnector, IrohPeer, IrohServer, SHUTDOWN_GRACE, SecretKey,
-        },
-    },
+    transport::SHUTDOWN_GRACE,
 };
 
-/// Serves a generated server or a [`Router`] over iroh, and optionally over gRPC.
+/// Serves a generated server or a [`Router`] over iroh, over gRPC, or over both.
 ///
 /// Awaiting the result prints the ticket to standard output, and serves until Ctrl-C or SIGTERM. Calls in flight then have five seconds to
 /// complete; a second signal ends the wait. [`Serve::spawn`] serves in the background instead, without output and without signals.
@@ -48,18 +38,18 @@ use crate::{
 /// # Examples
 /// ```no_run
 /// # async fn run(router: blixard_rpc::Router) -> blixard_rpc::Result<()> {
-/// blixard_rpc::serve(router).key_file("server.key").await
+/// blixard_rpc::serve(router).await
 /// # }
 /// ```
 pub fn serve(services: impl Into<Router>) -> Serve {
     Serve {
         router: services.into(),
-        identity: Identity::New,
-        reach: Reach::Direct,
-        address: None,
         grace: SHUTDOWN_GRACE,
         has_reflection: true,
-        iroh: Box::new(IrohServer::new),
+        has_iroh: cfg!(feature = "iroh"),
+        migration: None,
+        #[cfg(feature = "iroh")]
+        iroh: OverIroh::new(),
         #[cfg(feature = "grpc")]
         grpc: None,
     }
@@ -69,47 +59,20 @@ pub fn serve(services: impl Into<Router>) -> Serve {
 #[must_use = "nothing is served until this value is awaited or spawned"]
 pub struct Serve {
     router: Router,
-    identity: Identity,
-    reach: Reach,
-    address: Option<String>,
     grace: Duration,
     has_reflection: bool,
-    iroh: Create<IrohServer>,
+    has_iroh: bool,
+    migration: Option<Migration>,
+    #[cfg(feature = "iroh")]
+    pub(super) iroh: OverIroh,
     #[cfg(feature = "grpc")]
     grpc: Option<(String, Create<GrpcServer>)>,
 }
 
-type Create<S> = Box<dyn FnOnce(Router) -> S + Send>;
+pub(super) type Create<S> = Box<dyn FnOnce(Router) -> S + Send>;
 
 impl Serve {
-    /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](super::load_or_create_key).
-    pub fn key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
-        self.identity = Identity::File(path.into());
-        self
-    }
-
-    /// Sets the secret key. By default, a new key is generated.
-    pub fn key(mut self, key: SecretKey) -> Self {
-        self.identity = Identity::Key(Box::new(key));
-        self
-    }
-
-    /// Sets the UDP address for iroh, such as `"0.0.0.0:4919"` or `"127.0.0.1:0"`.
-    ///
-    /// By default, the server listens on all addresses. A server with a [`key_file`](Self::key_file) or a [`key`](Self::key) derives its
-    /// port (16384 to 24575) from the key, so that its ticket stays valid after a restart. Other servers use any free port.
-    pub fn bind(mut self, address: impl fmt::Display) -> Self {
-        self.address = Some(address.to_string());
-        self
-    }
-
-    /// Sets how clients reach the server. The default is [`Reach::Direct`].
-    pub fn reach(mut self, reach: Reach) -> Self {
-        self.reach = reach;
-        self
-    }
-
-    /// Sets the time in which calls in flight can complete during a shutdown. The default is [`SHUTDOWN_GRACE`].
+    /// Sets the time in which calls in flight can complete during a shutdown. The default is five seconds.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -121,13 +84,9 @@ impl Serve {
         self
     }
 
-    /// Creates the iroh server with `server`, which can set limits and add other protocols.
-    pub fn iroh_with(mut self, server: impl FnOnce(Router) -> IrohServer + Send + 'static) -> Self {
-        self.iroh = Box::new(server);
-        self
-    }
-
     /// Also serves gRPC, without TLS, on a TCP address such as `"127.0.0.1:50051"`.
+    ///
+    /// Neither this address nor TLS restricts iroh, which listens on all addresses by default. See [`without_iroh`](Self::without_iroh).
     #[cfg(feature = "grpc")]
     pub fn grpc(self, address: impl fmt::Display) -> Self {
         self.grpc_with(address, GrpcServer::new)
@@ -144,78 +103,142 @@ impl Serve {
         self
     }
 
+    /// Serves only gRPC, and opens no UDP socket. The settings of iroh are ignored, and the
+    /// [ticket](Serving::ticket) is the URL of the server.
+    #[cfg(feature = "grpc")]
+    pub fn without_iroh(mut self) -> Self {
+        self.has_iroh = false;
+        self
+    }
+
+    /// Accepts calls only on the transports that `migration` names for their service, and redirects
+    /// the others. [`Serving::apply`] moves services while the server runs.
+    pub fn migration(mut self, migration: Migration) -> Self {
+        self.migration = Some(migration);
+        self
+    }
+
     /// Starts the server in the background. Returns as soon as its ticket works, which includes waiting for a relay if relays are used.
     ///
     /// # Errors
-    /// Fails if the key file cannot be used, if an address is malformed or in use, or if no relay answers within
-    /// [`RELAY_TIMEOUT`](super::RELAY_TIMEOUT).
+    /// Fails if the key file cannot be used, if an address is malformed or in use, if no relay answers within 30 seconds, or if the
+    /// settings leave a service without a transport.
     pub async fn spawn(mut self) -> Result<Serving> {
         if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
             self.router = self.router.partial_reflection();
         }
-        let key = self.identity.key()?;
-        let sockets = match (&self.address, &self.identity) {
-            (Some(address), _) => Sockets::Address(resolve(address)?),
-            (None, Identity::New) => Sockets::Port(0),
-            (None, _) => Sockets::of(key.public()),
+        let mode = self.mode()?;
+        let gates = self
+            .migration
+            .map(|it| Gates::new(self.router.clone(), mode, it));
+        let gates = gates.transpose()?;
+        let gated = |transport| match &gates {
+            Some(gates) => gates.router(transport),
+            None => self.router.clone(),
         };
+        // All that can fail comes before the first server starts.
         #[cfg(feature = "grpc")]
         let grpc = match self.grpc {
             Some((address, server)) => {
-                let failed = |error| {
+                let listener = grpc::bind(resolve(&address)?).await.map_err(|error| {
                     Status::unavailable(format!("cannot open a TCP socket for gRPC: {error}"))
-                };
-                Some((
-                    grpc::bind(resolve(&address)?).await.map_err(failed)?,
-                    server,
-                ))
+                })?;
+                Some((listener, server(gated(Transport::Grpc))))
             }
             None => None,
         };
-        let endpoint = bind_when_free(&key, &self.reach, sockets).await?;
-        if ![Reach::Direct, Reach::Relays(Vec::new())].contains(&self.reach) {
-            wait_for_relay(&endpoint).await?;
-        }
-        let iroh = (self.iroh)(self.router.clone()).spawn(Endpoint::clone(&endpoint));
-        #[cfg(feature = "grpc")]
-        let grpc = grpc.map(|(listener, server)| server(self.router.clone()).spawn(listener));
-        tracing::info!(udp = ?endpoint.bound_sockets(), "serving iroh");
-        #[cfg(feature = "grpc")]
-        let grpc_addr = grpc
-            .as_ref()
-            .and_then(grpc::GrpcHandle::local_addr)
-            .inspect(|tcp| tracing::info!(?tcp, "serving gRPC"));
         let stop = CancellationToken::new();
-        Ok(Serving {
-            endpoint: Endpoint::clone(&endpoint),
-            local: LocalServer {
-                id: endpoint.id(),
-                memory: in_memory(
-                    self.router.with_shutdown(iroh.server().shutdown_signal()),
-                    endpoint.id(),
-                    stop.clone(),
-                ),
-                pool: Pool::waiting_for_restarts(IrohConnector::with_handle(endpoint.clone())),
-            },
-            #[cfg(feature = "grpc")]
-            grpc_addr,
-            stop: stop.clone(),
-            task: tokio::spawn(async move {
-                stop.cancelled().await;
-                tracing::info!(grace = ?self.grace, "shutting down; waiting for calls in flight");
-                let grpc = async {
-                    #[cfg(feature = "grpc")]
-                    if let Some(grpc) = grpc {
-                        grpc.shutdown(self.grace).await;
-                    }
-                };
+        #[cfg(all(feature = "iroh", feature = "grpc"))]
+        let warning = grpc
+            .as_ref()
+            .filter(|_| self.has_iroh && self.iroh.is_on_all_addresses())
+            .and_then(|(listener, server)| iroh_warning(listener.local_addr().ok()?, server));
+        #[cfg(not(all(feature = "iroh", feature = "grpc")))]
+        let warning = None;
+        #[cfg(feature = "iroh")]
+        let (iroh, local) = if self.has_iroh {
+            let started = self.iroh.start(&self.router, gated(Transport::Iroh), &stop);
+            Some(started.await?).unzip()
+        } else {
+            (None, None)
+        };
+        #[cfg(feature = "grpc")]
+        let (grpc, tcp) = grpc
+            .map(|(listener, server)| {
+                let is_tls = server.has_tls();
+                let server = server.spawn(listener);
+                let tcp = server
+                    .local_addr()
+                    .inspect(|tcp| tracing::info!(?tcp, "serving gRPC"));
+                (server, tcp.map(|address| (address, is_tls)))
+            })
+            .unzip();
+        if let Some(warning) = &warning {
+            tracing::warn!("{warning}");
+        }
+        let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
+        #[cfg(feature = "iroh")]
+        let endpoint = local.as_ref().map(|it| it.endpoint.clone());
+        let task = tokio::spawn(async move {
+            stopped.await;
+            tracing::info!(?grace, "shutting down; waiting for calls in flight");
+            let over_grpc = async {
+                #[cfg(feature = "grpc")]
+                if let Some(grpc) = grpc {
+                    grpc.shutdown(grace).await;
+                }
+            };
+            #[cfg(feature = "iroh")]
+            if let Some(iroh) = iroh {
                 // The endpoint is closed last, because handlers of gRPC calls may use it.
-                tokio::join!(iroh.server().drain(self.grace), grpc);
-                iroh.shutdown(self.grace).await;
-                drop(endpoint);
-            }),
+                tokio::join!(iroh.server().drain(grace), over_grpc);
+                iroh.shutdown(grace).await;
+                return drop(endpoint);
+            }
+            over_grpc.await;
+        });
+        Ok(Serving {
+            #[cfg(feature = "iroh")]
+            local,
+            #[cfg(feature = "grpc")]
+            tcp: tcp.flatten(),
+            gates,
+            warning,
+            stop,
+            task,
         })
     }
+
+    fn mode(&self) -> Result<Mode> {
+        #[cfg(feature = "grpc")]
+        let has_grpc = self.grpc.is_some();
+        #[cfg(not(feature = "grpc"))]
+        let has_grpc = false;
+        match (self.has_iroh, has_grpc) {
+            (true, true) => Ok(Mode::Dual),
+            (true, false) => Ok(Mode::Iroh),
+            (false, true) => Ok(Mode::Grpc),
+            (false, false) => Err(Status::invalid_argument(
+                "a server without iroh needs an address for gRPC: add `.grpc(\"127.0.0.1:50051\")`",
+            )),
+        }
+    }
+}
+
+/// Returns a warning if the settings of gRPC suggest that the program wants to restrict its callers.
+#[cfg(all(feature = "iroh", feature = "grpc"))]
+fn iroh_warning(address: SocketAddr, server: &GrpcServer) -> Option<String> {
+    let restriction = if address.ip().is_loopback() {
+        "listens only on loopback"
+    } else if server.has_tls() {
+        "uses TLS"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "gRPC {restriction}, but iroh serves the same services on all addresses, without \
+         certificates; add `.without_iroh()` to turn it off, or `.bind(..)` to choose its address"
+    ))
 }
 
 impl IntoFuture for Serve {
@@ -229,6 +252,12 @@ impl IntoFuture for Serve {
             let _stop = server.stop.clone().drop_guard();
             // The reader of the ticket may send a signal immediately.
             let signals = Signals::new()?;
+            // Programs without a log also show the warning.
+            if let Some(warning) = &server.warning
+                && !tracing::enabled!(tracing::Level::WARN)
+            {
+                let _ = writeln!(io::stderr(), "warning: {warning}");
+            }
             let _ = writeln!(io::stdout(), "{}", server.ticket());
             server.until(signals).await;
             Ok(())
@@ -238,106 +267,16 @@ impl IntoFuture for Serve {
 
 impl fmt::Debug for Serve {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Serve")
-            .field("router", &self.router)
-            .field("reach", &self.reach)
-            .finish_non_exhaustive()
+        let mut fields = f.debug_struct("Serve");
+        fields.field("router", &self.router);
+        #[cfg(feature = "iroh")]
+        fields.field("reach", &self.iroh.reach);
+        fields.finish_non_exhaustive()
     }
-}
-
-/// Handle of a running server. Dropping the handle does not stop the server.
-#[derive(Debug)]
-pub struct Serving {
-    endpoint: Endpoint,
-    local: LocalServer,
-    #[cfg(feature = "grpc")]
-    grpc_addr: Option<SocketAddr>,
-    stop: CancellationToken,
-    task: JoinHandle<()>,
-}
-
-impl Serving {
-    /// Returns the text with which clients [`connect`]: the public key, the current addresses and the relay of the server.
-    #[must_use]
-    pub fn ticket(&self) -> String {
-        IrohPeer::from(self.endpoint.addr()).ticket()
-    }
-
-    /// Returns the public key.
-    #[must_use]
-    pub fn id(&self) -> EndpointId {
-        self.local.id
-    }
-
-    /// Returns the iroh endpoint.
-    #[must_use]
-    pub fn endpoint(&self) -> &Endpoint {
-        &self.endpoint
-    }
-
-    /// Returns the TCP address, if the server serves gRPC.
-    #[cfg(feature = "grpc")]
-    #[must_use]
-    pub fn grpc_addr(&self) -> Option<SocketAddr> {
-        self.grpc_addr
-    }
-
-    /// Connects like [`connect`], but with the key and the sockets of this server.
-    ///
-    /// If the target is this server, calls stay in memory. They pass the layers of the router with the server's own key.
-    pub fn connect(&self, target: impl fmt::Display) -> Connecting {
-        let mut connecting = connect(target);
-        connecting.server = Some(self.local.clone());
-        connecting
-    }
-
-    /// Serves until Ctrl-C or SIGTERM, and then shuts down. A second signal ends the wait for calls in flight.
-    ///
-    /// # Errors
-    /// Fails if the handlers of the signals cannot be installed.
-    pub async fn until_signal(self) -> Result<()> {
-        self.until(Signals::new()?).await;
-        Ok(())
-    }
-
-    /// Rejects new calls, waits for calls in flight within the [`grace`](Serve::grace) period, and closes all connections.
-    ///
-    /// The UDP port stays in use while channels of [`connect`](Self::connect) or clones of the endpoint exist.
-    ///
-    /// # Cancel safety
-    /// The shutdown continues if the future is dropped.
-    pub async fn shutdown(self) {
-        self.stop.cancel();
-        // Fails only if the runtime ends.
-        let _ = self.task.await;
-    }
-
-    async fn until(self, mut signals: Signals) {
-        signals.next().await;
-        tokio::select! {
-            () = self.shutdown() => {}
-            () = signals.next() => {}
-        }
-    }
-}
-
-/// Returns the channel from a server to itself.
-fn in_memory(router: Router, id: EndpointId, stop: CancellationToken) -> Memory<Channel> {
-    let as_peer = from_fn(move |mut request: Request, next: Next| {
-        let has_stopped = stop.is_cancelled();
-        request.peer = Peer::Key(*id.as_bytes());
-        async move {
-            if has_stopped {
-                return Err(Status::unavailable("the server was shut down").with_not_accepted());
-            }
-            next.run(request).await
-        }
-    });
-    Memory::new(Channel::new(as_peer.layer(router)))
 }
 
 /// Returns the address for a text such as `localhost:4919`. Prefers IPv4, which more clients have.
-fn resolve(address: &str) -> Result<SocketAddr> {
+pub(super) fn resolve(address: &str) -> Result<SocketAddr> {
     let found = address.trim().to_socket_addrs().ok();
     found
         .and_then(|all| all.min_by_key(SocketAddr::is_ipv6))

@@ -11,11 +11,10 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout};
 
-use super::{
-    memory::{Memory, cancellable},
-};
-use crate::{call::MAX_ONEWAY_IN_FLIGHT,
+use super::memory::{Memory, cancellable};
+use crate::{
     CallOptions, Channel, Code, Dispatch, Priority, ResponseMetadata, Result, Status, Streaming,
+    call::MAX_ONEWAY_IN_FLIGHT,
     call::{Body, BodyStream, Codec, Request, Response},
     client::Client,
     fixture::*,

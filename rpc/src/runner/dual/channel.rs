@@ -143,4 +143,3 @@ impl<I: Dispatch, G: Dispatch> fmt::Debug for DualChannel<I, G> {
             .finish_non_exhaustive()
     }
 }
-

@@ -67,12 +67,17 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
 
     /// Returns the side of a further attempt. The service may move back while a redirected call is
     /// on its way to the other side.
-    fn after_later(&self, (side, before): &(Transport, Status), status: &Status) -> Option<Transport> {
+    fn after_later(
+        &self,
+        (side, before): &(Transport, Status),
+        status: &Status,
+    ) -> Option<Transport> {
         let Some(to) = carried_by(status) else {
             self.report(status);
             return None;
         };
-        let has_moved = to == *side && revision(before).is_some_and(|it| revision(status) > Some(it));
+        let has_moved =
+            to == *side && revision(before).is_some_and(|it| revision(status) > Some(it));
         (has_moved && self.attempts < MAX_ATTEMPTS).then(|| self.follow(to))
     }
 
@@ -147,7 +152,9 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
                 side.other()
             )),
             None => status,
-            Some((left, _)) if left == side || is_answer(&status) || status.is_wrong_codec() => status,
+            Some((left, _)) if left == side || is_answer(&status) || status.is_wrong_codec() => {
+                status
+            }
             Some((_, before)) if is_answer(&before) => before,
             Some((left, before)) => Status::unavailable(format!(
                 "{path} failed on both transports: over {left}: {}; over {side}: {}",

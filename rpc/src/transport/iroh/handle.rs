@@ -15,7 +15,7 @@ pub(crate) struct EndpointHandle {
 
 impl EndpointHandle {
     /// Wraps an endpoint that the user closes.
-    pub(super) const fn borrowed(endpoint: Endpoint) -> Self {
+    pub(crate) const fn borrowed(endpoint: Endpoint) -> Self {
         Self {
             endpoint,
             _in_use: None,

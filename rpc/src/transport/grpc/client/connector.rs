@@ -103,6 +103,11 @@ impl GrpcConnector {
         self
     }
 
+    #[cfg(feature = "grpc-tls")]
+    pub(crate) const fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// Sends keep-alive pings to silent servers. Pings detect a server process that hangs while its operating system still responds.
     /// Without pings, TCP detects a lost host or link within 20 seconds.
     ///

@@ -272,13 +272,19 @@ mod tests {
 
     #[test]
     fn frames_are_followed_however_they_are_cut() {
-        let sent = [&[1; 20][..], &[], &[2; 7]].map(|it| frame(DATA, 1, it)).concat();
+        let sent = [&[1; 20][..], &[], &[2; 7]]
+            .map(|it| frame(DATA, 1, it))
+            .concat();
         for size in 1..=sent.len() {
             let (mut scanner, mut at) = (FrameScanner::default(), 0);
             for chunk in sent.chunks(size) {
                 scanner.skip(chunk);
                 at += chunk.len();
-                assert_eq!(scanner.is_between_frames(), [29, 38, 54].contains(&at), "{size}");
+                assert_eq!(
+                    scanner.is_between_frames(),
+                    [29, 38, 54].contains(&at),
+                    "{size}"
+                );
             }
         }
     }

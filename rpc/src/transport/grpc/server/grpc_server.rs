@@ -99,6 +99,14 @@ impl GrpcServer {
         self
     }
 
+    #[allow(clippy::unused_self, reason = "TLS is a feature")]
+    pub(crate) const fn has_tls(&self) -> bool {
+        #[cfg(feature = "grpc-tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "grpc-tls"))]
+        false
+    }
+
     /// Accepts calls from web pages of the given origins, over HTTP/1.1 and HTTP/2. Browsers use
     /// [gRPC-Web](https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-WEB.md), in its binary or its text format. All methods are
     /// available except those with a stream of requests.

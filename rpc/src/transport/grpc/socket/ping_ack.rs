@@ -60,7 +60,9 @@ impl<I: AsyncRead + Unpin> DelayedPingAck<I> {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { io, order, timer, .. } = self;
+        let Self {
+            io, order, timer, ..
+        } = self;
         loop {
             if order.ack == AckState::Reordering {
                 let timer = timer.get_or_insert_with(|| Box::pin(sleep(DELAY)));

@@ -1,0 +1,148 @@
+//! [`Serving`]: the handle of a running server.
+
+use std::fmt;
+#[cfg(feature = "grpc")]
+use std::net::SocketAddr;
+
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+#[cfg(feature = "iroh")]
+use super::connect::LocalServer;
+use super::{
+    connect::{Connecting, connect},
+    signal::Signals,
+};
+#[cfg(feature = "iroh")]
+use crate::transport::iroh::{Endpoint, EndpointId, IrohPeer};
+use crate::{
+    runner::{Gates, MigrationStrategy},
+    status::{Result, Status},
+};
+
+/// Handle of a running server. Dropping the handle does not stop the server.
+#[derive(Debug)]
+pub struct Serving {
+    #[cfg(feature = "iroh")]
+    pub(super) local: Option<LocalServer>,
+    /// Address of gRPC, and whether it uses TLS.
+    #[cfg(feature = "grpc")]
+    pub(super) tcp: Option<(SocketAddr, bool)>,
+    pub(super) gates: Option<Gates>,
+    pub(super) warning: Option<String>,
+    pub(super) stop: CancellationToken,
+    pub(super) task: JoinHandle<()>,
+}
+
+impl Serving {
+    /// Returns the text with which clients [`connect`]: the public key, the current addresses and the relay of the server. For a server
+    /// without iroh, it is the URL of gRPC.
+    #[must_use]
+    pub fn ticket(&self) -> String {
+        #[cfg(feature = "iroh")]
+        if let Some(local) = &self.local {
+            return IrohPeer::from(local.endpoint.addr()).ticket();
+        }
+        #[cfg(feature = "grpc")]
+        if let Some(url) = self.grpc_url() {
+            return url;
+        }
+        String::new()
+    }
+
+    /// Returns the public key.
+    ///
+    /// # Panics
+    /// Panics if the server was started without iroh.
+    #[cfg(feature = "iroh")]
+    #[must_use]
+    pub fn id(&self) -> EndpointId {
+        self.endpoint().id()
+    }
+
+    /// Returns the iroh endpoint.
+    ///
+    /// # Panics
+    /// Panics if the server was started without iroh.
+    #[cfg(feature = "iroh")]
+    #[must_use]
+    pub fn endpoint(&self) -> &Endpoint {
+        let local = self.local.as_ref();
+        &local
+            .expect("the server was started `without_iroh`")
+            .endpoint
+    }
+
+    /// Returns the TCP address, if the server serves gRPC.
+    #[cfg(feature = "grpc")]
+    #[must_use]
+    pub fn grpc_addr(&self) -> Option<SocketAddr> {
+        self.tcp.map(|(address, _)| address)
+    }
+
+    /// Returns the URL of gRPC, if the server serves it. Its host is `localhost` if the server listens on all addresses.
+    #[cfg(feature = "grpc")]
+    #[must_use]
+    pub fn grpc_url(&self) -> Option<String> {
+        let (address, is_tls) = self.tcp?;
+        let scheme = if is_tls { "https" } else { "http" };
+        Some(if address.ip().is_unspecified() {
+            format!("{scheme}://localhost:{}", address.port())
+        } else {
+            format!("{scheme}://{address}")
+        })
+    }
+
+    /// Moves services between the transports. No call is lost: calls in flight continue on their transport, and new calls are redirected.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` if the strategy names a service that does not exist or leaves a service without a transport, and
+    /// `FAILED_PRECONDITION` if the server has no [`migration`](super::Serve::migration). The current strategy remains in effect then.
+    pub fn apply(&self, strategy: MigrationStrategy) -> Result<()> {
+        let gates = self.gates.as_ref().ok_or_else(|| {
+            Status::failed_precondition(
+                "the server has no migration: start it with `.migration(Migration::default())`",
+            )
+        })?;
+        gates.apply(strategy)
+    }
+
+    /// Connects like [`connect`], but with the key and the sockets of this server.
+    ///
+    /// If the target is this server, calls stay in memory. They pass the layers of the router with the server's own key.
+    pub fn connect(&self, target: impl fmt::Display) -> Connecting {
+        let connecting = connect(target);
+        #[cfg(feature = "iroh")]
+        let connecting = connecting.through(self.local.clone());
+        connecting
+    }
+
+    /// Serves until Ctrl-C or SIGTERM, and then shuts down. A second signal ends the wait for calls in flight.
+    ///
+    /// # Errors
+    /// Fails if the handlers of the signals cannot be installed.
+    pub async fn until_signal(self) -> Result<()> {
+        self.until(Signals::new()?).await;
+        Ok(())
+    }
+
+    /// Rejects new calls, waits for calls in flight within the [`grace`](super::Serve::grace) period, and closes all connections.
+    ///
+    /// The UDP port stays in use while channels of [`connect`](Self::connect) or clones of the endpoint exist.
+    ///
+    /// # Cancel safety
+    /// The shutdown continues if the future is dropped.
+    pub async fn shutdown(self) {
+        self.stop.cancel();
+        // Fails only if the runtime ends.
+        let _ = self.task.await;
+    }
+
+    pub(super) async fn until(self, mut signals: Signals) {
+        signals.next().await;
+        tokio::select! {
+            () = self.shutdown() => {}
+            () = signals.next() => {}
+        }
+    }
+}
