@@ -7,8 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use blixard_examples::serve_and_connect;
-use blixard_rpc::{CallOptions, Context, Result, Router, Streaming, iroh_service};
+use blixard_rpc::{CallOptions, Context, Result, Router, Streaming, iroh_service, serve};
 use tokio::time::{sleep, timeout};
 
 /// A slow worker.
@@ -72,9 +71,10 @@ impl Drop for Watch {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let router = |other| Router::new().add(WorkerServer::new(MyWorker(other)));
-    let (channel, _other) = serve_and_connect(router(None)).await?;
-    let (channel, _first) = serve_and_connect(router(Some(WorkerClient::new(channel)))).await?;
-    let worker = WorkerClient::new(channel);
+    let other = serve(router(None)).spawn().await?;
+    let other = WorkerClient::connect(other.ticket()).await?;
+    let first = serve(router(Some(other))).spawn().await?;
+    let worker = WorkerClient::connect(first.ticket()).await?;
     let patient = worker.with(CallOptions::new().deadline(Duration::from_millis(150)));
 
     say("in time:", patient.work(20).await);

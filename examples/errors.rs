@@ -5,8 +5,7 @@
 
 use std::{error::Error, sync::Mutex};
 
-use blixard_examples::serve_and_connect;
-use blixard_rpc::{CallOptions, Router, RpcError, Status, iroh_service};
+use blixard_rpc::{CallOptions, Router, RpcError, Status, iroh_service, serve};
 
 /// Reasons why a withdrawal fails.
 #[derive(Clone, Debug, RpcError)]
@@ -57,8 +56,8 @@ impl Bank for MyBank {
 async fn main() -> Result<(), Box<dyn Error>> {
     let ada = Mutex::new(100);
     let router = Router::new().add(BankServer::new(MyBank { ada }));
-    let (channel, server) = serve_and_connect(router).await?;
-    let bank = BankClient::new(channel);
+    let server = serve(router).spawn().await?;
+    let bank = BankClient::connect(server.ticket()).await?;
 
     for (name, amount) in [("Ada", 30), ("Ada", 1000), ("Bob", 1)] {
         println!("{name} withdraws {amount}:");
@@ -76,7 +75,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("  detail of type {}", status.details()[0].type_url);
 
     println!("a call to a server that has gone:");
-    server.shutdown(std::time::Duration::ZERO).await;
+    server.shutdown().await;
     let hasty = bank.with(CallOptions::new().deadline(std::time::Duration::from_secs(5)));
     if let Err(BankError::Other(status)) = hasty.withdraw("Ada".into(), 1).await {
         println!("  {status}");

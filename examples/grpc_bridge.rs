@@ -6,13 +6,7 @@
 
 use std::error::Error;
 
-use blixard_rpc::{
-    Channel, Context, Result, Router, Streaming, iroh_service, message,
-    transport::{
-        grpc::{GrpcConnector, GrpcServer},
-        iroh::{IrohConnector, IrohServer, SecretKey, bind, presets},
-    },
-};
+use blixard_rpc::{Context, Result, Streaming, iroh_service, message, serve};
 use tonic::{codegen::http::uri::PathAndQuery, transport::Endpoint};
 use tonic_prost::ProstCodec;
 
@@ -78,31 +72,21 @@ mod generated {
 async fn main() -> Result<(), Box<dyn Error>> {
     println!("{}", WeatherService::descriptor().proto()?);
 
-    // One router, served over both transports.
-    let router = Router::new().add(WeatherServer::new(Station));
-    let iroh =
-        IrohServer::new(router.clone()).spawn(bind(presets::Minimal, SecretKey::generate()).await?);
-    let grpc = GrpcServer::new(router).bind("127.0.0.1:0").await?;
-    let address = grpc.local_addr().ok_or("the server has no address")?;
+    // One handler, served over both transports. Without `bind`, iroh would listen on all addresses.
+    let server = serve(WeatherServer::new(Station)).bind("127.0.0.1:0");
+    let server = server.grpc("127.0.0.1:0").spawn().await?;
+    let url = server.grpc_url().ok_or("the server has no URL")?;
 
     // The generated client works the same way over both transports.
-    let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
-    let over_iroh = IrohConnector::new(endpoint).dial(iroh.peer()).await?;
-    let over_grpc = GrpcConnector::new().dial(&address.into()).await?;
-    for (name, channel) in [
-        ("iroh", Channel::new(over_iroh)),
-        ("gRPC", Channel::new(over_grpc)),
-    ] {
-        let client = WeatherClient::new(channel);
+    for (name, target) in [("iroh", &server.ticket()), ("gRPC", &url)] {
+        let client = WeatherClient::connect(target).await?;
         let now = client.now(&Context::background(), "Berlin".into()).await?;
         let days = client.forecast("Berlin".into(), 3).await?.collect().await?;
         println!("over {name}: {}, {} days to come", now.text, days.len());
     }
 
     // A standard gRPC client: tonic's own channel and codec.
-    let channel = Endpoint::from_shared(format!("http://{address}"))?
-        .connect()
-        .await?;
+    let channel = Endpoint::from_shared(url)?.connect().await?;
     let mut stock = tonic::client::Grpc::new(channel);
     stock.ready().await?;
     let request = tonic::Request::new(generated::WeatherForecastRequest {

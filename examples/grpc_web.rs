@@ -7,7 +7,7 @@
 use std::{env, error::Error, process::Stdio, time::Duration};
 
 use blixard_rpc::{
-    Result, Router, Streaming, iroh_service,
+    Result, Router, Streaming, iroh_service, serve,
     transport::grpc::{GrpcServer, Origins},
 };
 use tokio::{
@@ -60,12 +60,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let (shown, mut lines) = unbounded_channel();
     let router = Router::new().add(GreeterServer::new(MyGreeter(shown)));
-    let server = GrpcServer::new(router)
-        .web(Origins::only([origin.clone()])) // pages from other origins are refused
-        .bind("127.0.0.1:0")
+    let origins = Origins::only([origin.clone()]); // pages from other origins are refused
+    let server = serve(router)
+        .grpc_with("127.0.0.1:0", |router| GrpcServer::new(router).web(origins))
+        .without_iroh()
+        .spawn()
         .await?;
-    let address = server.local_addr().ok_or("the server has no address")?;
-    let url = format!("{origin}/#http://{address}");
+    let url = format!("{origin}/#{}", server.ticket());
     println!("open {url}");
 
     if env::args().nth(1).as_deref() == Some("serve") {
@@ -82,7 +83,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     } else {
         println!("there is no Chromium here: run it with `-- serve`, and open the page yourself");
     }
-    server.shutdown(Duration::from_secs(1)).await;
+    server.shutdown().await;
     Ok(())
 }
 

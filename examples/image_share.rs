@@ -16,8 +16,8 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Memory, Router,
-    transport::iroh::{ALPN, EndpointAddr, IrohConnector, IrohServer, SecretKey, bind, presets},
+    Channel, Memory, Router, connect,
+    transport::iroh::{ALPN, EndpointAddr, IrohPeer, IrohServer, SecretKey, bind, presets},
 };
 use blixard_services::image::{
     self, Done, GetEvent, ImageConfig, ImageFormat, ImageHost, Images, ImagesClient, Provider,
@@ -86,7 +86,7 @@ async fn show(folder: &Path) -> Result<(), Box<dyn Error>> {
 async fn on_nodes(cluster: &Path) -> Result<(), Box<dyn Error>> {
     let members = fs::read_to_string(cluster.join("members"))?;
     let secret = fs::read_to_string(cluster.join("client/secret"))?;
-    let connector = IrohConnector::new(bind(presets::Minimal, secret.trim().parse()?).await?);
+    let endpoint = bind(presets::Minimal, secret.trim().parse()?).await?;
     make_image(&cluster.join("images"))?;
     let mut nodes = Vec::new();
     for member in members.lines() {
@@ -96,7 +96,8 @@ async fn on_nodes(cluster: &Path) -> Result<(), Box<dyn Error>> {
             continue;
         };
         let node = EndpointAddr::new(key.parse()?).with_ip_addr(address.parse()?);
-        let images = ImagesClient::new(Channel::new(connector.dial(node).await?));
+        let channel = connect(IrohPeer::from(node).ticket()).endpoint(endpoint.clone());
+        let images = ImagesClient::new(channel.await?);
         let provider = Provider {
             key,
             addresses: vec![address],

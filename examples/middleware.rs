@@ -8,16 +8,17 @@ use std::{
     time::Instant,
 };
 
-use blixard_examples::serve_and_connect;
 use blixard_rpc::{
     CallOptions, Channel, Code, Dispatch, Layer, Result, Router, Status,
     call::{Request, Response},
     codec::Codec,
+    connect,
     dispatch::BoxFuture,
     iroh_service,
     method::{MethodDescriptor, ServiceDescriptor},
     middleware::{Authorize, Caller, Limit, Measure, Retry},
     observe::Metrics,
+    serve,
 };
 
 /// A vault that contains secrets.
@@ -93,7 +94,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .layer(with_token)
         .layer(Limit::new("vault", 100))
         .layer(Measure::server(&metrics));
-    let (channel, _server) = serve_and_connect(router).await?;
+    let server = serve(router).spawn().await?;
+    let channel = connect(server.ticket()).await?;
 
     println!("without the token:");
     let vault = VaultClient::new(channel.clone());

@@ -14,14 +14,11 @@ use std::{
 };
 
 use blixard_rpc::{
-    Pool, Result, Router, iroh_service,
-    runner::{Carry, DualChannel, Migration, MigrationStrategy, Mode, Prefer, ServiceRunner},
-    transport::{
-        grpc::{GrpcConnector, GrpcServer},
-        iroh::{IrohConnector, IrohServer, SecretKey, bind, presets},
-    },
+    Result, connect, iroh_service,
+    runner::{Carry, DualChannel, Migration, MigrationStrategy, Prefer},
+    serve,
 };
-use tokio::{net::TcpListener, time::sleep};
+use tokio::time::sleep;
 
 /// Greets people.
 #[iroh_service(package = "migration.v1")]
@@ -44,24 +41,17 @@ const CALLERS: usize = 8;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     // The server offers one handler over both transports. At first, only gRPC carries the service.
-    let router = Router::new().add(GreeterServer::new(MyGreeter));
-    let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
-    let server = ServiceRunner::new(router, Mode::Dual)
+    let server = serve(GreeterServer::new(MyGreeter))
+        .bind("127.0.0.1:0")
+        .grpc("127.0.0.1:0")
         .migration(Migration::new(MigrationStrategy::new(Carry::Grpc)))
-        .iroh(endpoint, IrohServer::new)
-        .grpc(TcpListener::bind("127.0.0.1:0").await?, GrpcServer::new)
-        .start()?;
-    let (peer, address) = (server.iroh_peer(), server.grpc_addr());
-    let (peer, address) = peer
-        .zip(address)
-        .ok_or("the server does not use both transports")?;
+        .spawn()
+        .await?;
+    let url = server.grpc_url().ok_or("the server has no URL")?;
 
-    // The client uses one channel over both transports. It prefers iroh when both are available.
-    let iroh = IrohConnector::new(bind(presets::Minimal, SecretKey::generate()).await?);
-    let channel = DualChannel::new(
-        Pool::new(iroh).channel(peer),
-        Pool::new(GrpcConnector::new()).channel(address.into()),
-    );
+    // The client uses one channel over both transports, and prefers iroh. `connect(ticket).or(url)` is shorter, but
+    // this example needs the statistics of the `DualChannel`.
+    let channel = DualChannel::new(connect(server.ticket()).await?, connect(url).await?);
     let errors = Arc::new(AtomicU64::new(0));
     for caller in 0..CALLERS {
         let client = GreeterClient::new(channel.clone());

@@ -4,11 +4,10 @@
 
 use std::error::Error;
 
-use blixard_examples::serve_and_connect;
 use blixard_rpc::{
     Message, Metadata, Priority, Result, Router,
     codec::Codec,
-    iroh_service,
+    iroh_service, serve,
     transport::iroh::{ALPN, SecretKey, bind, presets},
     wire::{
         FrameType, Header, Hello, MethodRef, RequestHead, RequestId, ResponseHead, VERSION,
@@ -34,7 +33,7 @@ impl Greeter for MyGreeter {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let router = Router::new().add(GreeterServer::new(MyGreeter));
-    let (_channel, server) = serve_and_connect(router).await?;
+    let server = serve(router).spawn().await?;
 
     // `GreeterClient` and its channel normally do everything that follows.
     let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;

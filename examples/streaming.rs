@@ -8,8 +8,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_examples::serve_and_connect;
-use blixard_rpc::{Result, Router, Streaming, iroh_service};
+use blixard_rpc::{Result, Router, Streaming, iroh_service, serve};
 
 /// A weather station that measures in degrees Celsius.
 #[iroh_service(package = "streaming.v1")]
@@ -65,8 +64,8 @@ fn reading(number: u64) -> f64 {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let router = Router::new().add(StationServer::new(MyStation));
-    let (channel, _server) = serve_and_connect(router).await?;
-    let station = StationClient::new(channel);
+    let server = serve(router).spawn().await?;
+    let station = StationClient::connect(server.ticket()).await?;
 
     println!("server streaming: the first readings of a stream without end");
     let mut readings = station.watch().await?;

@@ -8,10 +8,9 @@
 
 use std::{env, error::Error, fs, path::Path, time::Duration};
 
-use blixard_examples::serve_and_connect;
 use blixard_rpc::{
-    Channel, Router, Status, Streaming,
-    transport::iroh::{EndpointAddr, IrohConnector, bind, presets},
+    Status, Streaming, connect, serve,
+    transport::iroh::{EndpointAddr, IrohPeer},
 };
 use blixard_services::vm::{
     Change, ConsoleRequest, KernelBoot, Qemu, QemuConfig, VmEvent, VmHost, VmSpec, VmState, Vms,
@@ -42,8 +41,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     let host = VmHost::open(&folder, qemu).await?;
-    let (channel, _server) = serve_and_connect(Router::new().add(host.server())).await?;
-    let vms = VmsClient::new(channel);
+    // The server has no access control, so that only this machine may reach it.
+    let server = serve(host.server()).bind("127.0.0.1:0").spawn().await?;
+    let vms = VmsClient::new(connect(server.ticket()).await?);
     let outcome = life(&vms).await;
     if outcome.is_err() {
         // Delete the machine, so that no process is left after an error.
@@ -74,9 +74,10 @@ async fn on_node(cluster: &Path) -> Result<(), Box<dyn Error>> {
         return Err("the cluster has no members".into());
     };
     fs::write(cluster.join("images/nano.elf"), GUEST)?;
-    let connector = IrohConnector::new(bind(presets::Minimal, secret.parse()?).await?);
     let node = EndpointAddr::new(key.parse()?).with_ip_addr(address.parse()?);
-    let channel = Channel::new(connector.dial(node).await?);
+    let channel = connect(IrohPeer::from(node).ticket())
+        .key(secret.parse()?)
+        .await?;
     life(&VmsClient::new(channel)).await
 }
 

@@ -1,32 +1,10 @@
-//! Functions that several examples share: starting a server and connecting to it, and running examples that are
-//! separate packages.
+//! Runs the examples that are separate packages.
 
 use std::{
     env,
     error::Error,
     process::{Command, ExitCode},
 };
-
-use blixard_rpc::{
-    Channel, Router,
-    transport::iroh::{IrohConnector, IrohServer, SecretKey, ServerHandle, bind, presets},
-};
-
-/// Serves `router` on one iroh endpoint and connects to it from another endpoint, over QUIC. The quickstart shows the
-/// individual steps.
-///
-/// The server runs until its handle is shut down or the process exits.
-///
-/// # Errors
-///
-/// Returns an error if an endpoint cannot be bound or the connection fails.
-pub async fn serve_and_connect(router: Router) -> Result<(Channel, ServerHandle), Box<dyn Error>> {
-    let server = IrohServer::new(router);
-    let server = server.spawn(bind(presets::Minimal, SecretKey::generate()).await?);
-    let connector = IrohConnector::new(bind(presets::Minimal, SecretKey::generate()).await?);
-    let connection = connector.dial(server.endpoint().addr()).await?;
-    Ok((Channel::new(connection), server))
-}
 
 /// Runs an example that is a package of its own, with the arguments of this process.
 ///

@@ -125,10 +125,8 @@ async fn no_combination_of_layers_relays_and_faults_repeats_a_handler() {
                 Err(status) if status.was_accepted() => 0..=1,
                 Err(_) => 0..=0,
             };
-            // A relay in between may still hold a one-way call.
-            let is_on_its_way = id % SHAPES == 4 && servers.len() > 1 && runs == 0;
             assert!(
-                allowed.contains(&runs) || is_on_its_way,
+                allowed.contains(&runs),
                 "round {round}, call {id}: {runs} runs, {result:?}"
             );
             succeeded += u32::from(result.is_ok());

@@ -6,6 +6,7 @@ use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Code, Dispatch, Memory, Pool, Result, Router,
     call::{Request, Response},
+    client::Client,
     connect, iroh_service,
     runner::DualChannel,
     serve,
@@ -13,7 +14,7 @@ use blixard_rpc::{
 };
 use bytes::Bytes;
 
-use super::work::{Way, Work as _, WorkClient, Worker, call, start};
+use super::work::{Way, Work as _, WorkClient, WorkNoteRequest, WorkService, Worker, call, start};
 
 /// Runs `main` like a program: nothing that it has started continues afterwards.
 async fn program(main: impl Future<Output = ()> + Send + 'static) {
@@ -191,4 +192,30 @@ async fn methods_of_services_and_programs_keep_their_names() {
     let channel = Memory::new(FileServer::new(()));
     assert_eq!(FileClient::new(channel.clone()).close().await.unwrap(), 1);
     assert_eq!(LogClient::new(channel).flush(), 2);
+}
+
+#[tokio::test]
+async fn a_client_whose_channel_is_not_clone_flushes_too() {
+    struct Unique(Channel);
+
+    impl Dispatch for Unique {
+        async fn dispatch(&self, request: Request) -> Result<Response> {
+            self.0.dispatch(request).await
+        }
+    }
+
+    let worker = Worker::default();
+    let server = start(worker.router()).await;
+    for (id, way) in (0..).zip(Way::ALL) {
+        let client = Client::new(Unique(way.to(&server).await));
+        let request = WorkNoteRequest {
+            id,
+            padding: Bytes::new(),
+        };
+        client
+            .oneway(&WorkService::descriptor().methods[4], request)
+            .await;
+        client.flush().await.unwrap();
+        assert_eq!(worker.runs(id), 1, "{way:?}");
+    }
 }

@@ -10,6 +10,7 @@ mod errors;
 #[cfg(unix)]
 mod process;
 mod restart;
+mod settings;
 mod targets;
 mod telemetry;
 mod work;

@@ -1,0 +1,164 @@
+//! `serve` and `connect` with gRPC alone, existing endpoints, a migration, limits and liveness.
+
+use std::{sync::mpsc, thread, time::Duration};
+
+use blixard_harness::net::soon;
+use blixard_rpc::{
+    Code, ConnectClient as _, Context, PoolConfig, Reach, connect,
+    runner::{Carry, Migration, MigrationStrategy},
+    serve,
+    transport::iroh::{LivenessConfig, SecretKey},
+};
+use tokio::{net::TcpListener, time::timeout};
+
+use super::{
+    Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback,
+    work::{SHAPES, Worker, call},
+};
+
+#[tokio::test]
+async fn the_ticket_of_a_server_without_iroh_is_its_url() {
+    let server = serve(MirrorServer::new(Plain)).without_iroh();
+    let server = server.grpc("127.0.0.1:0").spawn().await.unwrap();
+    let url = server.ticket();
+    assert_eq!(url, format!("http://{}", server.grpc_addr().unwrap()));
+    let peer = caller(server.connect(&url).await.unwrap()).await;
+    assert!(peer.contains("127.0.0.1"), "{peer}");
+    server.shutdown().await;
+    assert_eq!(connect(url).await.unwrap_err().code(), Code::Unavailable);
+
+    let status = on_loopback().without_iroh().spawn().await.unwrap_err();
+    assert!(status.message().contains(".grpc("), "{status}");
+}
+
+#[tokio::test]
+async fn existing_endpoints_serve_and_call() {
+    let new = || async { Reach::Direct.endpoint().bind().await.unwrap() };
+    let (serving, calling) = (new().await, new().await);
+    let server = || serve(MirrorServer::new(Plain)).endpoint(serving.clone());
+    let status = server().bind("127.0.0.1:0").spawn().await.unwrap_err();
+    assert_eq!(status.code(), Code::InvalidArgument);
+
+    let server = server().spawn().await.unwrap();
+    assert_eq!(server.id(), serving.id());
+    let client = || connect(server.ticket()).endpoint(calling.clone());
+    let status = client().key(SecretKey::generate()).await.unwrap_err();
+    assert_eq!(status.code(), Code::InvalidArgument);
+    let channel = client().await.unwrap();
+    assert!(
+        caller(channel.clone())
+            .await
+            .contains(&calling.id().to_string())
+    );
+
+    channel.close().await.unwrap();
+    server.shutdown().await;
+    assert!(serving.is_closed() && !calling.is_closed());
+    calling.close().await;
+}
+
+#[tokio::test]
+async fn calls_of_every_shape_follow_a_migration_and_run_once() {
+    let worker = Worker::default();
+    let server = serve(worker.router())
+        .bind("127.0.0.1:0")
+        .grpc("127.0.0.1:0");
+    let server = server
+        .migration(Migration::default())
+        .spawn()
+        .await
+        .unwrap();
+    let (ticket, url) = (server.ticket(), server.grpc_url().unwrap());
+    for id in 0..2 * SHAPES {
+        // The preferred side redirects the first call of each channel.
+        let (carry, first, second) = match id / SHAPES {
+            0 => (Carry::Grpc, &ticket, &url),
+            _ => (Carry::Iroh, &url, &ticket),
+        };
+        server.apply(MigrationStrategy::new(carry)).unwrap();
+        let status = call(&connect(first).await.unwrap(), id).await.unwrap_err();
+        assert!(status.message().contains("is not carried by"), "{status}");
+        let channel = connect(first).or(second).await.unwrap();
+        soon(call(&channel, id)).await.unwrap();
+        assert_eq!(worker.runs(id), 1, "call {id}");
+    }
+}
+
+#[tokio::test]
+async fn a_migration_cannot_leave_a_service_without_a_transport() {
+    let only_grpc = || MigrationStrategy::new(Carry::Grpc);
+    let server = on_loopback().migration(Migration::new(only_grpc()));
+    assert_eq!(
+        server.spawn().await.unwrap_err().code(),
+        Code::InvalidArgument
+    );
+    for (server, code) in [
+        (
+            on_loopback().migration(Migration::default()),
+            Code::InvalidArgument,
+        ),
+        (on_loopback(), Code::FailedPrecondition),
+    ] {
+        let server = server.spawn().await.unwrap();
+        assert_eq!(server.apply(only_grpc()).unwrap_err().code(), code);
+        caller(connect(server.ticket()).await.unwrap()).await;
+    }
+}
+
+#[tokio::test]
+async fn one_of_two_targets_is_enough() {
+    let server = on_loopback().spawn().await.unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", silent.local_addr().unwrap());
+    let ticket = server.ticket();
+    caller(soon(connect(&ticket).or(&url).into_future()).await.unwrap()).await;
+
+    let status = connect(&url).or(&url).await.unwrap_err();
+    assert_eq!(status.code(), Code::InvalidArgument);
+
+    let id = server.id().to_string();
+    server.shutdown().await;
+    let hasty = PoolConfig {
+        connect_timeout: Duration::from_millis(100),
+        ..PoolConfig::default()
+    };
+    let status = connect(&ticket).or(&url).pool(hasty).await.unwrap_err();
+    let port = silent.local_addr().unwrap().port().to_string();
+    assert!(
+        status.message().contains(&id[..8]) && status.message().contains(&port),
+        "{status}"
+    );
+}
+
+#[tokio::test]
+async fn liveness_decides_when_a_silent_server_is_lost() {
+    let (ticket, told) = tokio::sync::oneshot::channel();
+    let (freeze, frozen) = tokio::sync::oneshot::channel::<mpsc::Receiver<()>>();
+    let (stopped, has_stopped) = tokio::sync::oneshot::channel();
+    let server = thread::spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(async {
+            let server = on_loopback().spawn().await.unwrap();
+            ticket.send(server.ticket()).unwrap();
+            let thaw = frozen.await.unwrap();
+            stopped.send(()).unwrap();
+            // Blocks the only thread of the server.
+            thaw.recv().unwrap();
+        });
+    });
+    let liveness = LivenessConfig {
+        interval: Duration::from_millis(50),
+        timeout: Duration::from_millis(100),
+    };
+    let client = MirrorClient::connect(told.await.unwrap()).liveness(liveness);
+    let client = client.await.unwrap();
+    let (thaw, thawed) = mpsc::channel();
+    freeze.send(thawed).unwrap();
+    has_stopped.await.unwrap();
+
+    let cx = Context::background();
+    let result = timeout(LivenessConfig::default().timeout, client.caller(&cx)).await;
+    assert_eq!(result.unwrap().unwrap_err().code(), Code::Unavailable);
+    thaw.send(()).unwrap();
+    server.join().unwrap();
+}
