@@ -38,37 +38,12 @@ pub use crate::{
         field::{self, describe as describe_value, put_nested},
         prost_field, record, serial,
     },
-    server::{Answered, Call, Server, Service, serve_by_answer},
+    server::{Call, Server, Service},
     status::{Result, Status},
 };
 
 /// Result of a service for one call. The name is short because it occurs in every expansion.
 pub type Answer = Result<Response>;
-
-/// Argument of `Service::answer`.
-pub type Incoming = Call<Answered>;
-
-/// Result of `Service::answer`.
-pub type Outcome = Result<Answered>;
-
-/// Implements `Service::descriptor`, and `Service::serve` by forwarding to `Service::answer`.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __serve {
-    ($target:ty, $descriptor:ident) => {
-        fn descriptor() -> &'static $crate::codegen::ServiceDescriptor {
-            &$descriptor
-        }
-
-        fn serve(
-            target: $crate::codegen::Arc<$target>,
-            call: $crate::codegen::Call,
-        ) -> impl $crate::codegen::Future<Output = $crate::codegen::Answer> + $crate::codegen::Send
-        {
-            $crate::codegen::serve_by_answer::<Self, $target>(target, call)
-        }
-    };
-}
 
 /// Implements `Message` for a type that has [`Fields`] and `Serial`. With `#[inline]`, the compiler generates only the code that is used.
 #[doc(hidden)]

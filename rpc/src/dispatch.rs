@@ -9,11 +9,7 @@ use std::{
     future::{Future, ready},
     pin::Pin,
     sync::Arc,
-    task::Poll,
 };
-
-use bytes::Bytes;
-use tokio::time::Instant;
 
 use crate::{
     call::{Codec, Deliveries, Peer, Request, Response, Standing},
@@ -50,13 +46,6 @@ pub trait Dispatch: Send + Sync + 'static {
         Box::pin(async move { this.dispatch(request).await })
     }
 
-    /// Returns a shortcut to the handler of a method if nothing on the way needs a [`Request`]. Middleware must not forward this method.
-    #[doc(hidden)]
-    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        let _ = method;
-        None
-    }
-
     /// Returns the codec in which a client should encode calls to `service`.
     ///
     /// Protobuf is always correct. A transport returns postcard only if it knows that the peer has the same schema. The answer can change
@@ -81,31 +70,6 @@ pub trait Dispatch: Send + Sync + 'static {
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(ready(Ok(())))
     }
-}
-
-/// Runs calls of one unary method, one after the other, without routing, a [`Request`] or an allocation. As a future, it is the current
-/// call. The handler has no context, so its response is one message without metadata.
-///
-/// A future cannot move after its first poll, and only that poll shows whether the handler waits. The future therefore lives on the heap,
-/// in a place that the next call reuses. A call that waits takes the place along to its task.
-#[doc(hidden)]
-pub trait Direct: Future<Output = Result<Response>> + Send {
-    /// Begins the next call, after the previous call has succeeded, and polls it once without a waker.
-    ///
-    /// # Errors
-    /// Returns the status of the call.
-    fn start(self: Pin<&mut Self>, exchange: &mut Exchange) -> Poll<Result<()>>;
-}
-
-/// A call that passes through [`Direct`].
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct Exchange {
-    pub(crate) codec: Codec,
-    /// The request. A call that succeeds at once replaces it with the response.
-    pub(crate) message: Bytes,
-    /// The deadline of the caller. If there is none, the call sets that of the method.
-    pub(crate) deadline: Option<Instant>,
 }
 
 impl<D: Dispatch> Dispatch for Arc<D> {
@@ -257,10 +221,6 @@ impl Dispatch for Channel {
         self.owned(request)
     }
 
-    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        self.inner.direct_erased(method)
-    }
-
     #[inline]
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.inner.codec_erased(service)
@@ -287,7 +247,6 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 trait Erased: Send + Sync {
     fn dispatch_erased(&self, request: Request) -> BoxFuture<'_, Result<Response>>;
     fn owned_erased(self: Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>>;
-    fn direct_erased(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>>;
     fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec;
     fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor>;
     fn close_erased(&self) -> BoxFuture<'_, Result<()>>;
@@ -300,10 +259,6 @@ impl<D: Dispatch> Erased for D {
 
     fn owned_erased(self: Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>> {
         self.dispatch_owned(request)
-    }
-
-    fn direct_erased(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        self.direct(method)
     }
 
     fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec {

@@ -11,7 +11,7 @@ use clap::error::{ContextKind, ErrorKind};
 #[test]
 fn every_quoted_command_can_be_parsed() {
     let (mut count, mut wrong) = (0, Vec::new());
-    visit(&root(), &mut |path| {
+    visit(root(), &mut |path| {
         let mut text = fs::read_to_string(path).unwrap();
         if path.starts_with(root().join("node")) {
             text = text.replace("{program}", "node");

@@ -51,9 +51,20 @@ pub fn draw(panels: &[(&str, Vec<Bar>)], file: &Path) -> Outcome<()> {
                 let (x, y) = (left + LABELS, top + TITLE + place * ROW);
                 let length = (bar.value / longest * f64::from(PANEL - LABELS - VALUES)) as i32;
                 let (end, middle) = (x + length.max(1), y + BAR / 2);
-                area.draw(&Text::new(&*bar.label, (x - 6, middle), text(14, HPos::Right)))?;
-                area.draw(&Rectangle::new([(x, y), (end, y + BAR)], bar.colour.filled()))?;
-                area.draw(&Text::new(&*bar.written, (end + 5, middle), text(14, HPos::Left)))?;
+                area.draw(&Text::new(
+                    &*bar.label,
+                    (x - 6, middle),
+                    text(14, HPos::Right),
+                ))?;
+                area.draw(&Rectangle::new(
+                    [(x, y), (end, y + BAR)],
+                    bar.colour.filled(),
+                ))?;
+                area.draw(&Text::new(
+                    &*bar.written,
+                    (end + 5, middle),
+                    text(14, HPos::Left),
+                ))?;
             }
         }
         top += height;

@@ -67,7 +67,11 @@ mod tests {
 
     fn parse(line: &str) -> Outcome<Options> {
         let args: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        Options::parse(&args, &["start", "restart", "move"], &["--quick", "--mib N"])
+        Options::parse(
+            &args,
+            &["start", "restart", "move"],
+            &["--quick", "--mib N"],
+        )
     }
 
     #[test]
@@ -84,6 +88,9 @@ mod tests {
         for line in ["--fast", "--mib", "--mib --bench", "--only stop"] {
             parse(line).unwrap_err();
         }
-        parse("--mib many").unwrap().value::<u64>("--mib").unwrap_err();
+        parse("--mib many")
+            .unwrap()
+            .value::<u64>("--mib")
+            .unwrap_err();
     }
 }

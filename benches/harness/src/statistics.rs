@@ -14,7 +14,11 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
 pub fn quantile(values: &[f64], share: f64) -> f64 {
     let values = sorted(values.iter().copied());
     let place = (values.len() as f64 * share) as usize;
-    values.get(place).or_else(|| values.last()).copied().unwrap_or_default()
+    values
+        .get(place)
+        .or_else(|| values.last())
+        .copied()
+        .unwrap_or_default()
 }
 
 /// Returns half the distance between the quartiles, divided by the median.

@@ -200,14 +200,12 @@ pub(crate) async fn one(plan: &Plan, report: &mut Report) -> Outcome<()> {
             report.add(
                 "one client, commit p50",
                 Millis,
-               
                 mode.name(),
                 quantile(&took, 0.5),
             );
             report.add(
                 "one client, commit p99",
                 Millis,
-               
                 mode.name(),
                 quantile(&took, 0.99),
             );
@@ -241,7 +239,6 @@ pub(crate) async fn windows(plan: &Plan, report: &mut Report) -> Outcome<()> {
                 report.add(
                     &format!("{what}, p50"),
                     Millis,
-                   
                     mode.name(),
                     quantile(&took, 0.5),
                 );
@@ -276,14 +273,12 @@ pub(crate) async fn transfer(plan: &Plan, report: &mut Report) -> Outcome<()> {
         report.add(
             "leader transfer, p50",
             Millis,
-           
             mode.name(),
             quantile(&took, 0.5),
         );
         report.add(
             "leader transfer, p99",
             Millis,
-           
             mode.name(),
             quantile(&took, 0.99),
         );

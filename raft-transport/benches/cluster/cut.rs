@@ -156,16 +156,9 @@ pub(crate) async fn run(plan: &Plan, report: &mut Report) -> Outcome<()> {
     report.add(
         "data sent again after a lost connection, maximum",
         Mib,
-       
         "iroh",
         most,
     );
-    report.add(
-        "- lost connections",
-        Count,
-       
-        "iroh",
-        cuts,
-    );
+    report.add("- lost connections", Count, "iroh", cuts);
     Ok(())
 }

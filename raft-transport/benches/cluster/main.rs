@@ -22,8 +22,7 @@ mod report;
 mod snapshots;
 
 use std::{
-    env,
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -77,7 +76,12 @@ impl Plan {
     }
 }
 
-const OPTIONS: [&str; 4] = ["--quick", "--over grpc|iroh|dual", "--figures FILE", "--plot FILE"];
+const OPTIONS: [&str; 4] = [
+    "--quick",
+    "--over grpc|iroh|dual",
+    "--figures FILE",
+    "--plot FILE",
+];
 
 const MIB: u64 = 1024 * 1024;
 

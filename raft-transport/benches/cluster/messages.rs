@@ -147,29 +147,16 @@ pub(crate) async fn run(plan: &Plan, report: &mut Report) -> Outcome<()> {
     }
     for _ in 0..plan.rounds {
         let raw_rate = raw.items(plan.time).await?;
-        report.add(
-            "one-way messages, 64 B",
-            PerSecond,
-           
-            "raw iroh",
-            raw_rate,
-        );
+        report.add("one-way messages, 64 B", PerSecond, "raw iroh", raw_rate);
         for pairing in &pairings {
             let name = pairing.mode.name();
             let alone = Arc::clone(pairing);
             let time = plan.time;
             let rate = tokio::spawn(async move { alone.full(time).await }).await??;
-            report.add(
-                "one-way messages, 64 B",
-                PerSecond,
-               
-                name,
-                rate,
-            );
+            report.add("one-way messages, 64 B", PerSecond, name, rate);
             report.add(
                 "- compared with a raw iroh stream",
                 Times,
-               
                 name,
                 rate / raw_rate,
             );
@@ -177,17 +164,10 @@ pub(crate) async fn run(plan: &Plan, report: &mut Report) -> Outcome<()> {
             let beside = pairing.both(plan.time).await?;
             let loaded = quantile(&beside, 0.99);
             report.add("election message, idle, p99", Millis, name, idle);
-            report.add(
-                "- under full load of the log, p99",
-                Millis,
-               
-                name,
-                loaded,
-            );
+            report.add("- under full load of the log, p99", Millis, name, loaded);
             report.add(
                 "- increase under full load of the log",
                 Millis,
-               
                 name,
                 loaded - idle,
             );

@@ -2,12 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     net::SocketAddr,
-    path::PathBuf,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU16, AtomicU32, Ordering},
+        atomic::{AtomicU16, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -71,8 +69,10 @@ impl Sites {
         let first = NEXT.fetch_add(10, Ordering::Relaxed);
         let at = |port| SocketAddr::from((link::FAR, first + port));
         let folder = Folder::new("bench-raft");
-        let layout =
-            Layout::create_at(folder.path(), &[0, 1, 2].map(|it| (at(2 * it), at(2 * it + 1))))?;
+        let layout = Layout::create_at(
+            folder.path(),
+            &[0, 1, 2].map(|it| (at(2 * it), at(2 * it + 1))),
+        )?;
         let mut inside = layout.clone();
         for member in &mut inside.members {
             member.iroh.set_ip(link::NEAR);

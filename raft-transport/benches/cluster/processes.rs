@@ -24,9 +24,6 @@ use crate::{
     },
 };
 
-/// Shortest and longest election timeout of the members.
-const ELECTION: [Duration; 2] = [Duration::from_millis(150), Duration::from_millis(300)];
-
 struct Cluster {
     mode: Mode,
     layout: Layout,
@@ -104,7 +101,6 @@ pub(crate) async fn writes(plan: &Plan, report: &mut Report) -> Outcome<()> {
             report.add(
                 "writes, three processes, fsync, 256 clients",
                 PerSecond,
-               
                 name,
                 rate,
             );
@@ -112,13 +108,9 @@ pub(crate) async fn writes(plan: &Plan, report: &mut Report) -> Outcome<()> {
             report.add("- fsync, p99", Millis, name, millis(measured.p99));
             match (cluster.mode, grpc) {
                 (Mode::Grpc, _) => grpc = Some(rate),
-                (_, Some(grpc)) => report.add(
-                    "- fsync, compared with gRPC",
-                    Times,
-                   
-                    name,
-                    rate / grpc,
-                ),
+                (_, Some(grpc)) => {
+                    report.add("- fsync, compared with gRPC", Times, name, rate / grpc)
+                }
                 _ => {}
             }
         }
@@ -159,14 +151,12 @@ pub(crate) async fn kill(plan: &Plan, report: &mut Report) -> Outcome<()> {
         report.add(
             "leader killed, first commit, p50",
             Millis,
-           
             name,
             quantile(&took, 0.5),
         );
         report.add(
             "leader killed, first commit, max",
             Millis,
-           
             name,
             quantile(&took, 1.0),
         );

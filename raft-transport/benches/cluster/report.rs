@@ -108,13 +108,7 @@ impl Report {
     }
 
     /// Adds the result of one transport in one round.
-    pub(crate) fn add(
-        &mut self,
-        what: &str,
-        unit: Unit,
-        column: &'static str,
-        value: f64,
-    ) {
+    pub(crate) fn add(&mut self, what: &str, unit: Unit, column: &'static str, value: f64) {
         println!("  {what}, {column}: {}", unit.write(value));
         self.column(column);
         let place = self.place(Line {
@@ -159,7 +153,9 @@ impl Report {
                 let cell = line
                     .samples
                     .get(column)
-                    .map_or_else(String::new, |samples| line.unit.write(median(samples.iter().copied())));
+                    .map_or_else(String::new, |samples| {
+                        line.unit.write(median(samples.iter().copied()))
+                    });
                 let _ = write!(out, " {cell} |");
             }
             out.push('\n');

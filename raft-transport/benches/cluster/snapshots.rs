@@ -27,7 +27,6 @@ use crate::{
     report::{
         Report,
         Unit::{Count, MibPerSecond, Millis, Percent, Times},
-       
     },
 };
 
@@ -141,7 +140,6 @@ pub(crate) async fn upload(plan: &Plan, report: &mut Report) -> Outcome<()> {
             report.add(
                 "- compared with a raw iroh upload",
                 Times,
-               
                 mode.name(),
                 rate / raw_rate,
             );
@@ -172,12 +170,7 @@ pub(crate) async fn beside(plan: &Plan, report: &mut Report) -> Outcome<()> {
                 let bytes = plan.snapshot_bytes;
                 let seen = Seen::of(&cluster, clients, bytes, &id, plan.time).await?;
                 add("", MibPerSecond, seen.snapshot_rate);
-                add(
-                    ": decrease of the write rate",
-                    Percent,
-                   
-                    seen.lost_percent,
-                );
+                add(": decrease of the write rate", Percent, seen.lost_percent);
                 elections += seen.elections;
                 for (all, these) in beats.iter_mut().zip(seen.beats) {
                     all.extend(these);

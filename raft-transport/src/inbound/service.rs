@@ -435,8 +435,14 @@ mod tests {
             })
         }
 
-        async fn append(&self, _: MemberId, requests: Streaming<RaftMessage>) -> Result<Streaming<RaftMessage>> {
-            Ok(Streaming::new(requests.map(|_| Err(Status::invalid_argument("not a message")))))
+        async fn append(
+            &self,
+            _: MemberId,
+            requests: Streaming<RaftMessage>,
+        ) -> Result<Streaming<RaftMessage>> {
+            Ok(Streaming::new(
+                requests.map(|_| Err(Status::invalid_argument("not a message"))),
+            ))
         }
 
         async fn deliver(&self, _: MemberId, _: Class, _: Vec<RaftMessage>) -> Result<()> {
@@ -476,11 +482,23 @@ mod tests {
 
         let failed = client.heartbeat(&cx, request.clone()).await;
         check(failed.unwrap_err(), Code::Unavailable, 0);
-        check(client.vote(&cx, request).await.unwrap_err(), Code::InvalidArgument, 1);
+        check(
+            client.vote(&cx, request).await.unwrap_err(),
+            Code::InvalidArgument,
+            1,
+        );
         let mut receipts = client.append(&cx, batches()).await.unwrap();
-        check(receipts.next().await.unwrap().unwrap_err(), Code::InvalidArgument, 2);
+        check(
+            receipts.next().await.unwrap().unwrap_err(),
+            Code::InvalidArgument,
+            2,
+        );
         let mut receipts = client.election_messages(&cx, batches()).await.unwrap();
-        check(receipts.next().await.unwrap().unwrap_err(), Code::InvalidArgument, 3);
+        check(
+            receipts.next().await.unwrap().unwrap_err(),
+            Code::InvalidArgument,
+            3,
+        );
         let upload = client.snapshot(&cx, Streaming::from_iter([])).await;
         check(upload.unwrap_err(), Code::InvalidArgument, 4);
     }

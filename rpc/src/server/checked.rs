@@ -1,12 +1,10 @@
 //! [`Checked`]: keeps the user's layers from reporting a call as not accepted after its handler has run.
 
-use std::pin::Pin;
-
 use futures_util::TryFutureExt as _;
 
 use crate::{
     call::{Codec, Request, Response},
-    dispatch::{Direct, Dispatch},
+    dispatch::Dispatch,
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -18,10 +16,6 @@ impl<D: Dispatch> Dispatch for Checked<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.executions.watch();
         self.0.dispatch(request).map_err(check)
-    }
-
-    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        self.0.direct(method)
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

@@ -7,7 +7,6 @@ use std::{
 
 use pin_project_lite::pin_project;
 
-use super::answered::Answered;
 use crate::{
     call::{Expiry, Response, catch},
     method::MethodDescriptor,
@@ -46,27 +45,17 @@ pin_project! {
     }
 }
 
-impl<F: Future<Output = Result<Answered>>> Future for Guarded<F> {
+impl<F: Future<Output = Result<Response>>> Future for Guarded<F> {
     type Output = Result<Response>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.poll_answer(cx).map_ok(Response::from)
-    }
-}
-
-impl<F: Future<Output = Result<Answered>>> Guarded<F> {
-    #[inline]
-    pub(super) fn poll_answer(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<Answered>> {
         match self.project() {
             Projected::Runs {
                 method,
                 expiry,
                 handler,
             } => match catch(method.path, "handler", || handler.poll(cx)) {
-                Ok(Poll::Ready(output)) => Poll::Ready(output),
+                Ok(Poll::Ready(output)) => Poll::Ready(output.map_err(Status::of_handler)),
                 Ok(Poll::Pending) => expiry.poll(cx).map(|status| {
                     if method.oneway {
                         // The caller of a one-way call receives no status, so the reason is logged.

@@ -1,27 +1,21 @@
 //! The server side above the transports: generated servers, the shapes of calls, and the [`Router`], which combines services.
 
-mod answered;
 mod checked;
 mod guard;
 mod lookup;
 mod router;
 mod service;
 mod shape;
-mod slot;
 mod start;
 mod subscription;
 
-#[doc(hidden)]
-pub use answered::Answered;
 #[cfg(feature = "grpc")]
 pub(crate) use checked::Checked;
 #[cfg(feature = "grpc-connect")]
 pub(crate) use router::DryRun;
 pub use router::Router;
-#[doc(hidden)]
-pub use service::serve_by_answer;
 pub use service::{Server, Service};
 pub use shape::Call;
-pub(crate) use start::{HandlerFuture, Shortcuts, Shortened, Started, too_many_trailers};
+pub(crate) use start::{HandlerFuture, Started, too_many_trailers};
 #[cfg(feature = "grpc")]
 pub(crate) use start::{check_response, panicked};

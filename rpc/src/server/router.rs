@@ -1,6 +1,6 @@
 //! [`Router`]: combines several services into one [`Dispatch`].
 
-use std::{collections::BTreeMap, fmt, future::ready, pin::Pin, sync::Arc};
+use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use super::{
     checked::Checked,
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
-    dispatch::{BoxFuture, Channel, Direct, Dispatch, Layer, lowest},
+    dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -211,16 +211,6 @@ impl Dispatch for Router {
             Ok(channel) => channel.owned(request),
             Err(status) => Box::pin(ready(Err(status))),
         }
-    }
-
-    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        if self.layered.is_some() {
-            return None;
-        }
-        self.services
-            .known(method.service())?
-            .dispatch
-            .direct(method)
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

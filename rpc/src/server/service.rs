@@ -1,21 +1,17 @@
 //! [`Server`]: turns an implementation of a service trait into a [`Dispatch`].
 
-use std::{fmt, marker::PhantomData, pin::Pin, ptr, sync::Arc};
-
-use futures_util::TryFutureExt;
+use std::{fmt, marker::PhantomData, sync::Arc};
 
 use super::{
-    answered::Answered,
-    guard::{Guarded, guarded},
+    guard::guarded,
     lookup::{method_at, resolve, same_schema},
     shape::Call,
-    slot::Slot,
 };
 use crate::{
     call::{Codec, Request, Response},
-    dispatch::{BoxFuture, Direct, Dispatch},
-    method::{MethodDescriptor, ServiceDescriptor, Shape},
-    status::{Result, Status},
+    dispatch::{BoxFuture, Dispatch},
+    method::{MethodDescriptor, ServiceDescriptor},
+    status::Result,
 };
 
 /// Connects a service to the implementations `T` of its trait. `#[iroh_service]` implements this trait for the marker type of the service.
@@ -35,30 +31,6 @@ pub trait Service<T>: Send + Sync + 'static {
     /// # Errors
     /// Returns the status of a call that failed.
     fn serve(target: Arc<T>, call: Call) -> impl Future<Output = Result<Response>> + Send;
-
-    /// Calls the method like [`serve`](Self::serve). Servers call only `answer`. Generated code implements `answer`, and its
-    /// `serve` calls [`serve_by_answer`].
-    #[doc(hidden)]
-    fn answer(
-        target: Arc<T>,
-        call: Call<Answered>,
-    ) -> impl Future<Output = Result<Answered>> + Send {
-        Self::serve(target, call.cast())
-            .map_ok(Answered::Response)
-            .map_err(Status::of_handler)
-    }
-}
-
-/// Implements [`Service::serve`] for a service that implements [`Service::answer`].
-///
-/// # Errors
-/// Returns the status of a call that failed.
-#[doc(hidden)]
-pub fn serve_by_answer<S: Service<T>, T>(
-    target: Arc<T>,
-    call: Call,
-) -> impl Future<Output = Result<Response>> + Send {
-    S::answer(target, call.cast()).map_ok(Response::from)
 }
 
 /// Serves an implementation of the trait of service `S`. Generated names such as `GreeterServer<T>` are aliases of this type.
@@ -104,24 +76,15 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
 
     /// Returns the future of the call. The future does not borrow the server.
     fn handle(&self, mut request: Request) -> impl Future<Output = Result<Response>> + use<S, T> {
-        let call = resolve(S::descriptor(), &request.method, request.codec).map(|method| {
+        let method = resolve(S::descriptor(), &request.method, request.codec);
+        guarded(method.and_then(|method| {
             request.resolve_to(method);
             request.executions.count();
-            Call::new(request, method, Self::takes_context(method))
-        });
-        self.run(call)
-    }
-
-    #[inline]
-    fn run(
-        &self,
-        call: Result<Call<Answered>>,
-    ) -> Guarded<impl Future<Output = Result<Answered>> + use<S, T>> {
-        guarded(call.and_then(|call| {
+            let call = Call::new(request, method, Self::takes_context(method));
             Ok((
-                call.method,
+                method,
                 call.expiry()?,
-                S::answer(Arc::clone(&self.target), call),
+                S::serve(Arc::clone(&self.target), call),
             ))
         }))
     }
@@ -134,17 +97,6 @@ impl<S: Service<T>, T: Send + Sync + 'static> Dispatch for Server<S, T> {
 
     fn dispatch_owned(self: &Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>> {
         Box::pin(self.handle(request))
-    }
-
-    fn direct(&self, method: &'static MethodDescriptor) -> Option<Pin<Box<dyn Direct>>> {
-        let is_plain = method.shape == Shape::Unary && !Self::takes_context(method);
-        if !is_plain || !ptr::eq(method.service(), S::descriptor()) {
-            return None;
-        }
-        let server = self.clone();
-        Some(Box::pin(Slot::new(method, move |call| {
-            server.run(Ok(call))
-        })))
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

@@ -12,13 +12,13 @@ use std::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{answered::Answered, subscription::Subscription};
+use super::subscription::Subscription;
 use crate::{
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
         Method, Request, Response, Side, Streaming, catch, check_metadata,
     },
-    dispatch::{BoxFuture, Exchange},
+    dispatch::BoxFuture,
     metadata::Metadata,
     method::MethodDescriptor,
     proto::Unfolded,
@@ -26,7 +26,7 @@ use crate::{
     wire::{limits::MAX_METADATA_BYTES, metadata_fits},
 };
 
-/// An incoming call to a method of the service. `A` is the type of its result; only generated code uses a type other than [`Response`].
+/// An incoming call to a method of the service. `A` is the type of its result, which is always [`Response`].
 #[derive(Debug)]
 pub struct Call<A = Response> {
     body: Body,
@@ -36,7 +36,7 @@ pub struct Call<A = Response> {
     side: Side,
     /// Values of middleware, which live as long as the call.
     extensions: Extensions,
-    pub(super) method: &'static MethodDescriptor,
+    method: &'static MethodDescriptor,
     context: HandlerContext,
     /// Share of the memory budget of all decoded messages. The call holds it for as long as the handler may use the request.
     unfolded: Unfolded,
@@ -47,7 +47,7 @@ pub struct Call<A = Response> {
     clippy::manual_async_fn,
     reason = "an async fn stores its arguments twice, and they take up most of a call's memory"
 )]
-impl<A: From<Answered> + 'static> Call<A> {
+impl Call {
     #[inline]
     pub(super) fn new(
         mut request: Request,
@@ -63,42 +63,6 @@ impl<A: From<Answered> + 'static> Call<A> {
             extensions: request.extensions,
             method,
             unfolded: Unfolded::default(),
-            result: PhantomData,
-        }
-    }
-
-    /// Creates a call of a method without a context.
-    #[inline]
-    pub(super) fn direct(method: &'static MethodDescriptor, exchange: &mut Exchange) -> Self {
-        let side = Side::of_handler(exchange.deadline.is_none());
-        if let (None, Some(after)) = (exchange.deadline, method.deadline) {
-            exchange.deadline = Instant::now().checked_add(after);
-        }
-        Self {
-            context: HandlerContext(None),
-            side,
-            body: Body::one(mem::take(&mut exchange.message)),
-            codec: exchange.codec,
-            deadline: exchange.deadline,
-            extensions: Extensions::new(),
-            method,
-            unfolded: Unfolded::default(),
-            result: PhantomData,
-        }
-    }
-
-    /// Changes the type of the result.
-    #[inline]
-    pub(super) fn cast<B>(self) -> Call<B> {
-        Call {
-            body: self.body,
-            codec: self.codec,
-            deadline: self.deadline,
-            side: self.side,
-            extensions: self.extensions,
-            method: self.method,
-            context: self.context,
-            unfolded: self.unfolded,
             result: PhantomData,
         }
     }
@@ -126,7 +90,10 @@ impl<A: From<Answered> + 'static> Call<A> {
     ///
     /// # Errors
     /// Returns the error of the handler, or the reason why the request could not be read or the response could not be encoded.
-    pub fn unary<Q, R, E, F, Fut>(mut self, handler: F) -> impl Future<Output = Result<A>> + Send
+    pub fn unary<Q, R, E, F, Fut>(
+        mut self,
+        handler: F,
+    ) -> impl Future<Output = Result<Response>> + Send
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -153,7 +120,7 @@ impl<A: From<Answered> + 'static> Call<A> {
     pub fn server_streaming<'f, Q, R, E, E2, F, Fut>(
         mut self,
         handler: F,
-    ) -> BoxFuture<'f, Result<A>>
+    ) -> BoxFuture<'f, Result<Response>>
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -177,7 +144,7 @@ impl<A: From<Answered> + 'static> Call<A> {
     pub fn client_streaming<'f, Q, R, E, E3, F, Fut>(
         mut self,
         handler: F,
-    ) -> BoxFuture<'f, Result<A>>
+    ) -> BoxFuture<'f, Result<Response>>
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -200,7 +167,7 @@ impl<A: From<Answered> + 'static> Call<A> {
     pub fn bidirectional<'f, Q, R, E, E2, E3, F, Fut>(
         mut self,
         handler: F,
-    ) -> BoxFuture<'f, Result<A>>
+    ) -> BoxFuture<'f, Result<Response>>
     where
         Q: Send + 'static,
         R: Send + 'static,
@@ -221,7 +188,7 @@ impl<A: From<Answered> + 'static> Call<A> {
     ///
     /// # Errors
     /// Returns the reason why the request could not be read.
-    pub fn oneway<Q, F, Fut>(mut self, handler: F) -> impl Future<Output = Result<A>> + Send
+    pub fn oneway<Q, F, Fut>(mut self, handler: F) -> impl Future<Output = Result<Response>> + Send
     where
         Q: Send + 'static,
         F: FnOnce(Q) -> Fut + Send,
@@ -239,7 +206,7 @@ impl<A: From<Answered> + 'static> Call<A> {
     ///
     /// # Errors
     /// Always returns `UNIMPLEMENTED`.
-    pub fn unimplemented(self) -> Result<A> {
+    pub fn unimplemented(self) -> Result<Response> {
         Err(super::lookup::no_such_method(
             self.method.service().name,
             self.method.name(),
@@ -286,7 +253,7 @@ impl<A: From<Answered> + 'static> Call<A> {
     }
 
     #[inline(always)]
-    fn answer<R: Send + 'static, E: CallError>(&self, response: Result<R, E>) -> Result<A> {
+    fn answer<R: Send + 'static, E: CallError>(&self, response: Result<R, E>) -> Result<Response> {
         let encoded = response.map_err(Into::into).and_then(|response| {
             Coding::of_responses(self.method).encode_owned(
                 response,
@@ -301,7 +268,7 @@ impl<A: From<Answered> + 'static> Call<A> {
         }
     }
 
-    fn answer_stream<R, E, E2>(mut self, responses: Result<Streaming<R, E2>, E>) -> Result<A>
+    fn answer_stream<R, E, E2>(mut self, responses: Result<Streaming<R, E2>, E>) -> Result<Response>
     where
         R: Send + 'static,
         E: CallError,
@@ -330,17 +297,17 @@ impl<A: From<Answered> + 'static> Call<A> {
             trailers: Metadata::new(),
             _unfolded: mem::take(&mut self.unfolded),
         });
-        Ok(Answered::Response(Response { metadata, body }).into())
+        Ok(Response { metadata, body })
     }
 
     #[inline(always)]
-    fn finish(&self, message: Bytes) -> Result<A> {
+    fn finish(&self, message: Bytes) -> Result<Response> {
         if self.context.0.is_none() {
-            return Ok(Answered::Message(message).into());
+            return Ok(Response::new(Body::one(message)));
         }
         let metadata = self.context.headers(self.method)?;
         let body = Body::one_with(message, self.context.trailers(self.method)?);
-        Ok(Answered::Response(Response { metadata, body }).into())
+        Ok(Response { metadata, body })
     }
 }
 

@@ -11,8 +11,7 @@ mod node;
 mod process;
 
 use std::{
-    env,
-    fs,
+    env, fs,
     io::Write as _,
     path::{Path, PathBuf},
     process::Command,

@@ -8,8 +8,7 @@
 mod node;
 
 use std::{
-    env,
-    fs,
+    env, fs,
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},

@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque, fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration,
 };
 
-use blixard_rpc::{observe::LogLimiter, Status, status::OneLine};
+use blixard_rpc::{Status, observe::LogLimiter, status::OneLine};
 use futures_util::{
     FutureExt, Stream, StreamExt,
     future::{Either, join, select},

@@ -42,11 +42,13 @@ pub(super) fn server(service: &Service) -> TokenStream {
         impl<__T: #ident> __rpc::Service<__T> for #marker {
             const NAME: &'static __rpc::str = #full_name;
             const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[#(#without_context),*];
-            ::blixard_rpc::__serve!(__T, __SERVICE);
-            async fn answer(
+            fn descriptor() -> &'static __rpc::ServiceDescriptor {
+                &__SERVICE
+            }
+            async fn serve(
                 #parameter: __rpc::Arc<__T>,
-                #mutable call: __rpc::Incoming,
-            ) -> __rpc::Outcome {
+                #mutable call: __rpc::Call,
+            ) -> __rpc::Answer {
                 #target
                 #body
             }
@@ -77,7 +79,7 @@ fn dispatch_in_parts(service: &Service, ident: &Ident) -> TokenStream {
         let ((mutable, body), end) = (dispatch(service, start..end), common::index(service, end));
         quote! {
             __index if __index < { #end } => {
-                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Incoming) -> __rpc::Outcome {
+                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Answer {
                     // `cfg` may remove all methods of a part.
                     let _ = target;
                     #body

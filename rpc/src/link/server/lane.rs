@@ -11,13 +11,12 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    calls::Place,
     state::{ActiveCall, State, deadline},
     stream::{sleep_past, write_response},
 };
 use crate::{
-    call::{Codec, Response},
-    dispatch::{Dispatch, Exchange},
+    call::{Body, Codec, Response},
+    dispatch::Dispatch,
     link::{
         budget::unread_exceeded,
         io::{Broken, Link, SendHalf, StreamCode},
@@ -28,7 +27,7 @@ use crate::{
     },
     method::Priority,
     observe,
-    server::{Shortcuts, Shortened, Started, too_many_trailers},
+    server::{HandlerFuture, Started, too_many_trailers},
     status::{Result, Status},
     wire::{
         self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
@@ -58,7 +57,6 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
         responses: BytesMut::new(),
-        shortcuts: Shortcuts::default(),
         priority,
     };
     let mut pump = Pump::new(send, reader, outbox, requests);
@@ -133,7 +131,6 @@ struct Requests<L: Link, D> {
     outbox: Arc<Outbox>,
     /// Responses of handlers that did not wait. They are queued together.
     responses: BytesMut,
-    shortcuts: Shortcuts,
     priority: Priority,
 }
 
@@ -193,37 +190,12 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 return Ok(());
             }
         };
-        let (dispatch, method) = (&self.state.dispatch, self.state.method(&head)?);
-        let mut exchange = Exchange {
-            codec,
-            // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
-            message: Bytes::copy_from_slice(message),
-            deadline: deadline(&head),
-        };
-        let shortened = self.shortcuts.start(&**dispatch, &method, &mut exchange);
-        if matches!(shortened, Shortened::Answered) && fits_frame(0, &exchange.message) {
-            if !header.oneway {
-                put_response(&mut self.responses, id, codec, |_| {}, &exchange.message);
-            }
-            return Ok(());
-        }
-        let target = (method, exchange.deadline);
-        let request = |body| self.state.request(target, head, codec, body);
-        let (started, deadline) = shortened.into_started(dispatch, exchange, request);
-        self.finish(header, codec, place, started, deadline)
-    }
-
-    /// Queues the result of a call that has started, or spawns the task that completes the call.
-    #[inline(never)]
-    fn finish(
-        &mut self,
-        header: Header,
-        codec: Codec,
-        place: Place,
-        started: Started,
-        deadline: Option<Instant>,
-    ) -> Result<(), WireError> {
-        let id = header.id;
+        let target = (self.state.method(&head)?, deadline(&head));
+        // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
+        let body = Body::one(Bytes::copy_from_slice(message));
+        let request = self.state.request(target, head, codec, body);
+        let deadline = request.deadline;
+        let started = HandlerFuture::new(&self.state.dispatch, request).start();
         let call = match started {
             Started::Waits(call) => call,
             Started::Done(result) => {

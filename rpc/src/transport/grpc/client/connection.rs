@@ -454,7 +454,7 @@ where
         let in_flight = monitor.places.taken();
         ready!(turn.poll(cx, in_flight, monitor.receive_buffer.traffic()));
         if let Some(runner) = &mut monitor.runner {
-            runner.begin_turn(in_flight);
+            runner.begin_turn();
             runner.step(&wakes);
         }
         loop {

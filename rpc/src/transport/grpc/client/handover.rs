@@ -26,7 +26,7 @@ use crate::{
     method::{Priority, Shape},
     status::{Result, Status},
     transport::grpc::{
-        http2::{Pace, ReceivedBody as _, RecvBody, WakeFilter, lock},
+        http2::{CALLS_PER_WRITE, ReceivedBody as _, RecvBody, WakeFilter, lock},
         protocol::{
             COPIED_BYTES,
             headers::{self, GRPC_ENCODING},
@@ -228,7 +228,6 @@ pub(super) struct Runner {
     due: VecDeque<Arc<Call>>,
     /// Calls of the current step. They stay here until its end, so that their callers are also woken after a panic.
     batch: Vec<Arc<Call>>,
-    pace: Pace,
 }
 
 impl Runner {
@@ -238,24 +237,21 @@ impl Runner {
             handover: Arc::clone(handover),
             due: VecDeque::new(),
             batch: Vec::new(),
-            pace: Pace::new(),
         }
     }
 
     /// Begins a turn of the task. The turn starts the calls that are queued now, and leaves later ones to the next turn.
-    pub(super) fn begin_turn(&mut self, in_flight: usize) {
+    pub(super) fn begin_turn(&mut self) {
         let mut queues = lock(&self.handover.0);
         queues.task = None;
         self.due.append(&mut queues.new);
-        drop(queues);
-        self.pace.count(self.due.len(), in_flight);
     }
 
     /// Continues the calls that `h2` has woken, and starts the calls for one write. Returns whether there were any. The task must then poll
     /// `h2`, and `wakes` is paused until it does.
     pub(super) fn step(&mut self, wakes: &WakeFilter) -> bool {
         mem::swap(&mut lock(&self.handover.0).woken, &mut self.batch);
-        let count = self.due.len().min(self.pace.calls_per_write());
+        let count = self.due.len().min(CALLS_PER_WRITE);
         self.batch.extend(self.due.drain(..count));
         if self.batch.is_empty() {
             return false;
@@ -313,7 +309,6 @@ mod tests {
         metadata::Metadata,
         transport::grpc::{
             GrpcConnector,
-            http2::CALLS_PER_WRITE,
             protocol::{framed, status},
         },
     };

@@ -5,7 +5,6 @@ mod frame_scanner;
 mod gather;
 mod keep_alive;
 mod metered;
-mod pace;
 mod receive_buffer;
 mod settings;
 mod stream;
@@ -19,7 +18,6 @@ pub(super) use self::{
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
     metered::Metered,
-    pace::{CALLS_PER_WRITE, Pace, Periods},
     receive_buffer::{Head, Incoming, ReceiveBuffer},
     settings::{client_builder, server_builder},
     stream::{Pump, ReceivedBody, RecvBody},
@@ -28,3 +26,7 @@ pub(super) use self::{
     wake_filter::WakeFilter,
     windows::Windows,
 };
+
+/// Maximum number of requests or responses that a connection creates before it writes them. The
+/// peer works on one write while this side creates the next.
+pub(super) const CALLS_PER_WRITE: usize = 20;

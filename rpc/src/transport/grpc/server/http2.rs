@@ -33,12 +33,11 @@ use super::{
 };
 use crate::{
     call::Peer,
-    server::Shortcuts,
     transport::grpc::{
         admission::farewell,
         config::GrpcConfig,
         http2::{
-            CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, Pace, ReceiveBuffer,
+            CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
             ReceivedBody as _, RecvBody, WakeFilter, Windows, server_builder,
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
@@ -126,8 +125,6 @@ where
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
-    let mut pace = Pace::of_server(&shared.periods);
-    let mut shortcuts = Shortcuts::default();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
@@ -178,12 +175,8 @@ where
             accepted = accepted => match accepted {
                 Some(Ok(())) => {
                     // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
-                    // Between small writes, the wake-ups are useful: tokio wakes another worker for them, and that worker polls the
-                    // sockets. No worker polls the sockets while one runs tasks and the others sleep.
-                    if !pace.divides() {
-                        wakes.pause();
-                    }
-                    start_batch(&mut batch, &mut pace, &connection, &mut shutdown, &mut shortcuts);
+                    wakes.pause();
+                    start_batch(&mut batch, &connection, &mut shutdown);
                 }
                 Some(Err(error)) => {
                     broke(&connection, &error);
@@ -225,16 +218,11 @@ where
 /// Starts calls until their responses should be written.
 fn start_batch(
     batch: &mut VecDeque<(http::Request<RecvBody>, SendResponse<Chunk>)>,
-    pace: &mut Pace,
     connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
-    shortcuts: &mut Shortcuts,
 ) {
     let (begun, accounts) = (std::time::Instant::now(), &connection.accounts);
-    let waiting = batch.len();
-    while waiting - batch.len() < pace.calls_per_write()
-        && let Some((mut request, respond)) = batch.pop_front()
-    {
+    while let Some((mut request, respond)) = batch.pop_front() {
         if let Some(until) = shutdown.on_call() {
             request.body_mut().may_stall();
             let call = serve_call(Arc::clone(connection), request, respond);
@@ -243,7 +231,7 @@ fn start_batch(
                 call.await;
             });
         } else if let Some(unary) = Unary::read(connection, &mut request) {
-            unary.start(connection, shortcuts, respond);
+            unary.start(connection, respond);
         } else {
             request.body_mut().may_stall();
             start(serve_call(Arc::clone(connection), request, respond));
@@ -256,13 +244,6 @@ fn start_batch(
             break;
         }
     }
-    // Any number of further calls may wait behind a full batch.
-    let in_flight = if waiting < CALLS_PER_WRITE {
-        waiting
-    } else {
-        usize::MAX
-    };
-    pace.count(waiting - batch.len(), in_flight);
 }
 
 /// Time after which completed responses no longer wait for the other handlers of their batch.

@@ -14,7 +14,6 @@ use crate::{
     transport::grpc::{
         admission::{ClientAccounts, Clients, FairSemaphore, PendingConnections},
         config::{GrpcConfig, MAX_UNKNOWN_CONNECTIONS},
-        http2::Periods,
     },
 };
 
@@ -45,8 +44,6 @@ pub(crate) struct ServerState {
     pub(crate) refused_calls: LogLimiter,
     /// Limits the log messages about unread responses.
     pub(crate) unread_responses: LogLimiter,
-    /// Tells a connection whether other connections of this server make many calls.
-    pub(crate) periods: Periods,
     drain: watch::Sender<Option<Instant>>,
     open: watch::Sender<usize>,
 }
@@ -79,7 +76,6 @@ impl ServerState {
             refused_connections: LogLimiter::new(),
             refused_calls: LogLimiter::new(),
             unread_responses: LogLimiter::new(),
-            periods: Periods::default(),
             drain,
             open: watch::Sender::new(0),
         }

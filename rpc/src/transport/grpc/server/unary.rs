@@ -1,6 +1,6 @@
 //! [`Unary`]: starts unary calls whose request has arrived completely, and sends small responses at once.
 //!
-//! These calls need no body streams, and no task or boxed future unless their handler waits. All other calls, and all errors in headers,
+//! These calls need no body streams, and no task unless their handler waits. All other calls, and all errors in headers,
 //! take the general path in the module `respond`.
 
 use std::{future::ready, sync::Arc};
@@ -17,11 +17,10 @@ use super::{
     respond::{cannot_send, respond_with, start},
 };
 use crate::{
-    call::{Codec, Response},
-    dispatch::Exchange,
+    call::{Body, Response},
     metadata::Metadata,
     method::Shape,
-    server::{Shortcuts, Shortened, Started},
+    server::{HandlerFuture, Started},
     transport::grpc::{
         http2::RecvBody,
         protocol::{PREFIX_BYTES, framed, headers, is_one_message, status},
@@ -65,7 +64,6 @@ impl Unary {
     pub(super) fn start(
         self,
         connection: &Arc<ConnectionContext>,
-        shortcuts: &mut Shortcuts,
         mut respond: SendResponse<Chunk>,
     ) {
         let Self { head, message } = self;
@@ -75,18 +73,9 @@ impl Unary {
             let answer = ready(refused(&status).map(ResponseBody::Router));
             return start(respond_with(Arc::clone(connection), respond, call, answer));
         }
-        let mut exchange = Exchange {
-            codec: Codec::Protobuf,
-            message,
-            deadline: head.deadline,
-        };
-        let shortened = shortcuts.start(&**router, &method, &mut exchange);
-        if matches!(shortened, Shortened::Answered) && is_small(&exchange.message) {
-            let none = &Metadata::new();
-            return send(&mut respond, none, &exchange.message, none, &call);
-        }
-        let request = |body| head.into_request(connection.peer.clone(), body);
-        let (started, deadline) = shortened.into_started(router, exchange, request);
+        let request = head.into_request(connection.peer.clone(), Body::one(message));
+        let deadline = request.deadline;
+        let started = HandlerFuture::new(router, request).start();
         let reply = move |result| {
             let response = Reply::plain(method, deadline).with(result);
             response.map(ResponseBody::Router)
