@@ -1,0 +1,106 @@
+//! Places, recalls, changes of the peers, and the log limiter.
+
+use std::{future::poll_fn, sync::Arc, task::Poll};
+
+use futures_util::FutureExt as _;
+use shuttle::{
+    future::block_on,
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+    thread,
+};
+
+use self::{
+    changes::Changes,
+    log_limiter::LogLimiter,
+    places::Places,
+    recall::{Recall, unless_recalled},
+};
+use crate::check;
+
+checked!(changes);
+checked!(log_limiter);
+checked!(places);
+checked!(recall);
+
+#[test]
+fn every_call_gets_a_place_within_the_limit_although_others_give_up() {
+    check(|| {
+        let (places, inside) = (Places::new(1), AtomicUsize::new(0));
+        let call = || {
+            assert_eq!(inside.fetch_add(1, SeqCst), 0);
+            inside.fetch_sub(1, SeqCst);
+            places.leave();
+        };
+        thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| {
+                    block_on(places.enter()).unwrap();
+                    call();
+                });
+            }
+            scope.spawn(|| {
+                if places.enter().now_or_never().is_some() {
+                    call();
+                }
+            });
+        });
+        assert_eq!(places.taken(), 0);
+    });
+}
+
+#[test]
+fn a_higher_limit_admits_the_waiting_calls() {
+    check(|| {
+        let places = Places::new(0);
+        thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| block_on(places.enter()).unwrap());
+            }
+            places.set_limit(2);
+        });
+        assert_eq!(places.used(), 2);
+    });
+}
+
+#[test]
+fn a_recall_reaches_a_call_that_begins_to_wait() {
+    check(|| {
+        let recall = Arc::new(Recall::default());
+        thread::scope(|scope| {
+            scope.spawn(|| recall.set(true));
+            let call = unless_recalled::<()>(Some(&recall), std::future::pending());
+            assert!(block_on(call).is_err());
+        });
+    });
+}
+
+#[test]
+fn no_call_misses_a_change_of_the_peers() {
+    check(|| {
+        let changes = Changes::new();
+        thread::scope(|scope| {
+            for _ in 0..2 {
+                let (changes, mut subscription) = (&changes, changes.subscribe());
+                scope.spawn(move || {
+                    block_on(poll_fn(|cx| -> Poll<()> {
+                        changes.poll(&mut subscription, cx)
+                    }))
+                });
+            }
+            changes.notify();
+        });
+    });
+}
+
+#[test]
+fn concurrent_log_lines_share_their_limit() {
+    check(|| {
+        let (limiter, permitted) = (LogLimiter::<3600, 2>::new(), AtomicUsize::new(0));
+        thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| limiter.permit().map(|_| permitted.fetch_add(1, SeqCst)));
+            }
+        });
+        assert_eq!(permitted.load(SeqCst), 2);
+    });
+}
