@@ -5,7 +5,7 @@
 
 use std::{error::Error, sync::Mutex};
 
-use blixard_rpc::{CallOptions, Router, RpcError, Status, iroh_service, serve};
+use blixard_rpc::{Router, RpcError, Status, iroh_service, serve};
 
 /// Reasons why a withdrawal fails.
 #[derive(Clone, Debug, RpcError)]
@@ -76,8 +76,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     println!("a call to a server that has gone:");
     server.shutdown().await;
-    let hasty = bank.with(CallOptions::new().deadline(std::time::Duration::from_secs(5)));
-    if let Err(BankError::Other(status)) = hasty.withdraw("Ada".into(), 1).await {
+    if let Err(BankError::Other(status)) = bank.withdraw("Ada".into(), 1).await {
         println!("  {status}");
         println!("  safe to send again: {}", !status.was_accepted());
     }

@@ -98,11 +98,10 @@ const _: () = {
     impl<__T: Attributes> __rpc::Service<__T> for __of_Attributes::AttributesService {
         const NAME: &'static __rpc::str = "demo.v1.Everything";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 2];
-        ::blixard_rpc::__serve!(__T, __SERVICE);
-        async fn answer(
-            target: __rpc::Arc<__T>,
-            mut call: __rpc::Incoming,
-        ) -> __rpc::Outcome {
+        fn descriptor() -> &'static __rpc::ServiceDescriptor {
+            &__SERVICE
+        }
+        async fn serve(target: __rpc::Arc<__T>, mut call: __rpc::Call) -> __rpc::Answer {
             let target = &*target;
             match call.index() {
                 0 => {

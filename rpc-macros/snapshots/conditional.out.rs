@@ -66,11 +66,10 @@ const _: () = {
             { 1 },
             1 + ::core::cfg!(all(feature = "extra", unix)) as __rpc::usize,
         ];
-        ::blixard_rpc::__serve!(__T, __SERVICE);
-        async fn answer(
-            target: __rpc::Arc<__T>,
-            call: __rpc::Incoming,
-        ) -> __rpc::Outcome {
+        fn descriptor() -> &'static __rpc::ServiceDescriptor {
+            &__SERVICE
+        }
+        async fn serve(target: __rpc::Arc<__T>, call: __rpc::Call) -> __rpc::Answer {
             let target = &*target;
             match call.index() {
                 0 => call.unary(|()| target.first()).await,

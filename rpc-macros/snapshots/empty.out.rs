@@ -25,8 +25,10 @@ const _: () = {
     impl<__T: Empty> __rpc::Service<__T> for __of_Empty::EmptyService {
         const NAME: &'static __rpc::str = "Empty";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[];
-        ::blixard_rpc::__serve!(__T, __SERVICE);
-        async fn answer(_: __rpc::Arc<__T>, call: __rpc::Incoming) -> __rpc::Outcome {
+        fn descriptor() -> &'static __rpc::ServiceDescriptor {
+            &__SERVICE
+        }
+        async fn serve(_: __rpc::Arc<__T>, call: __rpc::Call) -> __rpc::Answer {
             match call.index() {
                 _ => call.unimplemented(),
             }

@@ -84,11 +84,10 @@ const _: () = {
     impl<__T: Greeter> __rpc::Service<__T> for __of_Greeter::GreeterService {
         const NAME: &'static __rpc::str = "demo.v1.Greeter";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 1, 2, 4];
-        ::blixard_rpc::__serve!(__T, __SERVICE);
-        async fn answer(
-            target: __rpc::Arc<__T>,
-            mut call: __rpc::Incoming,
-        ) -> __rpc::Outcome {
+        fn descriptor() -> &'static __rpc::ServiceDescriptor {
+            &__SERVICE
+        }
+        async fn serve(target: __rpc::Arc<__T>, mut call: __rpc::Call) -> __rpc::Answer {
             let target = &*target;
             match call.index() {
                 0 => {
@@ -141,7 +140,7 @@ const _: () = {
             async move { self.0.with(cx).bidirectional(&__METHODS[3], lines).await }
         }
         fn note(&self, event: Event) -> impl __rpc::Future<Output = ()> + __rpc::Send {
-            self.0.oneway(&__METHODS[4], event)
+            self.0.oneway_resent(&__METHODS[4], event)
         }
     }
     ::blixard_rpc::__shared!(

@@ -19,6 +19,9 @@ pub fn parse(text: &str) -> Option<Duration> {
     let text = text.trim();
     let duration = if let Ok(seconds) = text.parse() {
         Duration::try_from_secs_f64(seconds).ok()?
+    } else if let Some(Ok(millis)) = text.strip_suffix("ms").map(str::parse) {
+        // Configuration files accept more milliseconds than jiff does.
+        Duration::from_millis(millis)
     } else {
         // Only `Span` has days, and only `SignedDuration` has no limit for each unit.
         let signed = text.parse::<SignedDuration>().or_else(|_| {

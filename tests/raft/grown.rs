@@ -21,7 +21,11 @@ use blixard_raft_cluster::{
     layout::Layout,
     process::Processes,
 };
-use blixard_services::cluster::{ClusterAdmin as _, NewToken, PeerRole};
+use blixard_rpc::{Code, runner::Prefer};
+use blixard_services::{
+    cluster::{ClusterAdmin as _, NewToken, PeerRole},
+    node::{NodeHealth as _, NodeHealthClient},
+};
 use blixard_tests::{folder::Folder, seed::Seed};
 use tokio::time::{sleep, timeout};
 
@@ -170,6 +174,50 @@ impl Cluster<'_> {
         self.start_all(down).await;
     }
 
+    /// Admits an administrator, removes it, and restarts the leader or all nodes.
+    pub(crate) async fn revoke(&mut self, leader: u64, seed: &mut Seed) {
+        let token = || NewToken {
+            role: PeerRole::Admin,
+            ..NewToken::default()
+        };
+        let admin = self.admin.as_ref().unwrap().cluster().await.unwrap();
+        let used = admin.create_token(token()).await.unwrap().token;
+        let folder = Folder::new("revoked");
+        join(&used, folder.path(), None, None).await.unwrap();
+        self.caught_up().await;
+        let removed = Admin::preferring(Prefer::Grpc, folder.path())
+            .await
+            .unwrap();
+        let issuer = removed.cluster().await.unwrap();
+        let unused = issuer.create_token(token()).await.unwrap().token;
+        let key = Layout::open(folder.path())
+            .unwrap()
+            .client_secret()
+            .unwrap();
+        admin.revoke(key.public().to_string()).await.unwrap();
+
+        let down = [&[leader][..], &[1, 2, 3]][seed.below(2) as usize];
+        self.kill_all(down).await;
+        self.start_all(down).await;
+        self.client.put("revoked", "1").await;
+        self.caught_up().await;
+        for (id, channel) in &removed.channels {
+            let health = NodeHealthClient::new(channel.clone());
+            loop {
+                match health.check().await {
+                    Ok(_) => panic!("the removed key has a role on node {id}"),
+                    Err(status) if status.code() == Code::PermissionDenied => break,
+                    Err(_) => sleep(POLL).await,
+                }
+            }
+        }
+        for token in [used, unused] {
+            let again = Folder::new("revoked");
+            let refused = join(&token, again.path(), None, None).await.unwrap_err();
+            assert!(refused.to_string().contains("token"), "{refused}");
+        }
+    }
+
     /// Checks that the first node names the remedy, and neither reads nor writes.
     async fn check_founder_waits(&self) {
         self.reports(1, "`node recover --force FILE`").await;
@@ -193,9 +241,7 @@ impl Cluster<'_> {
 }
 
 async fn connect(folder: &Path) -> (Option<Admin>, Arc<Client>) {
-    let admin = Admin::preferring(blixard_rpc::runner::Prefer::Grpc, folder)
-        .await
-        .unwrap();
+    let admin = Admin::preferring(Prefer::Grpc, folder).await.unwrap();
     let nodes = admin.channels.iter();
     let nodes = nodes.map(|(id, channel)| (*id, NodeClient::new(channel.clone())));
     let client = Arc::new(Client::of(nodes.collect()));

@@ -454,7 +454,8 @@ mod tests {
     async fn malformed_requests_are_counted() {
         let mut config = TransportConfig::new("test", 1);
         config.insecure = true;
-        let transport = Transport::new(config, Network::new()).unwrap();
+        let network = Network::new().custom(|_, _| unreachable!("the test opens no connection"));
+        let transport = Transport::new(config, network).unwrap();
         transport.set_member(Member::new(2)).unwrap();
         let router = Router::new().add(transport.server(Arc::new(Strict)));
         let client = RaftClient::new(Channel::new(Memory::new(router)))

@@ -69,7 +69,7 @@ impl Router {
         (router, undescribed)
     }
 
-    #[cfg(any(feature = "iroh", feature = "config"))]
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn has_reflection(&self) -> bool {
         self.services()
             .any(|service| service.name.starts_with("grpc.reflection."))

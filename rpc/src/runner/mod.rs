@@ -89,6 +89,6 @@ pub use gate::{Gate, Gated};
 pub use migration::{Carry, Migration, MigrationStrategy, Prefer};
 pub use mode::{Mode, Transport};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use service_runner::Gates;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use service_runner::{Running, ServiceRunner};

@@ -1,10 +1,10 @@
-//! [`ServiceRunner`]: serves a router on one or both transports, behind a [`Gate`](super::Gate) on each.
+//! [`ServiceRunner`]: serves a router on one or both transports, behind a [`Gate`] on each.
 
 #[cfg(feature = "grpc")]
 use std::net::SocketAddr;
 use std::{fmt, time::Duration};
 
-use super::{Migration, MigrationStrategy, Mode, Transport};
+use super::{Gate, Migration, MigrationStrategy, Mode, Transport};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcHandle, GrpcServer, Listener};
 #[cfg(feature = "iroh")]
@@ -18,7 +18,7 @@ use crate::{
 ///
 /// This is the layer below [`serve`](crate::setup), for programs that open their own sockets.
 ///
-/// Both transports serve the same handlers, each behind a [`Gate`](super::Gate) that enforces the [`Migration`]. A service can therefore be moved from
+/// Both transports serve the same handlers, each behind a [`Gate`] that enforces the [`Migration`]. A service can therefore be moved from
 /// one transport to the other while both are running. Calls in flight continue on their transport, and new calls are redirected.
 ///
 #[cfg_attr(all(feature = "iroh", feature = "grpc"), doc = "```no_run")]
@@ -251,9 +251,8 @@ impl Gates {
     }
 
     /// Returns the router behind the gate of `transport`.
-    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn router(&self, transport: Transport) -> Router {
-        let gate = super::Gate::new(transport, self.migration.clone());
+        let gate = Gate::new(transport, self.migration.clone());
         self.router.clone().layer(gate.for_callers_of(&self.router))
     }
 

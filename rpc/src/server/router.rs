@@ -88,7 +88,7 @@ impl Router {
         self.rebuild()
     }
 
-    #[cfg(any(feature = "iroh", feature = "grpc-connect"))]
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) const fn has_fallback(&self) -> bool {
         self.services.fallback.is_some()
     }

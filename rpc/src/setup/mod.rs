@@ -1,5 +1,7 @@
 //! Starts servers and clients with one expression each. The [guide](crate::guide::connecting) explains keys, tickets and restarts.
 
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+mod address;
 mod connect;
 #[cfg(feature = "iroh")]
 mod endpoint;

@@ -1,13 +1,11 @@
 //! The part of [`serve`](super::serve()) that uses iroh: its settings, and its start.
 
-use std::fmt;
-
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    address::resolve,
     connect::LocalServer,
     endpoint::{Identity, Reach, Sockets, bind_when_free, wait_for_relay},
-    serve::{Create, Serve, resolve},
 };
 use crate::{
     call::{Peer, Request},
@@ -18,65 +16,17 @@ use crate::{
     status::{Result, Status},
     transport::{
         Memory,
-        iroh::{
-            Endpoint, EndpointHandle, EndpointId, IrohConnector, IrohServer, SecretKey,
-            ServerHandle,
-        },
+        iroh::{Endpoint, EndpointHandle, EndpointId, IrohConnector, IrohServer, ServerHandle},
     },
 };
 
-impl Serve {
-    /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](super::load_or_create_key).
-    pub fn key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
-        self.iroh.identity = Identity::File(path.into());
-        self
-    }
-
-    /// Sets the secret key. By default, a new key is generated.
-    pub fn key(mut self, key: SecretKey) -> Self {
-        self.iroh.identity = Identity::Key(Box::new(key));
-        self
-    }
-
-    /// Sets the UDP address for iroh, such as `"0.0.0.0:4919"` or `"127.0.0.1:0"`.
-    ///
-    /// By default, the server listens on all addresses. A server with a [`key_file`](Self::key_file) or a [`key`](Self::key) derives its
-    /// port (16384 to 24575) from the key, so that its ticket stays valid after a restart. Other servers use any free port.
-    pub fn bind(mut self, address: impl fmt::Display) -> Self {
-        self.iroh.address = Some(address.to_string());
-        self
-    }
-
-    /// Sets how clients reach the server. The default is [`Reach::Direct`].
-    pub fn reach(mut self, reach: Reach) -> Self {
-        self.iroh.reach = reach;
-        self
-    }
-
-    /// Creates the iroh server with `server`, which can set limits and add other protocols.
-    pub fn iroh_with(mut self, server: impl FnOnce(Router) -> IrohServer + Send + 'static) -> Self {
-        self.iroh.server = Box::new(server);
-        self
-    }
-
-    /// Serves on an existing endpoint, which determines the key, the sockets and the relays. The
-    /// server accepts all connections of the endpoint, and closes it at its shutdown. Add other
-    /// protocols with [`iroh_with`](Self::iroh_with) and [`IrohServer::beside`].
-    ///
-    /// Create the endpoint with [`Reach::endpoint`], which has the QUIC settings for calls.
-    pub fn endpoint(mut self, endpoint: Endpoint) -> Self {
-        self.iroh.endpoint = Some(endpoint);
-        self
-    }
-}
-
 /// Settings of iroh.
 pub(super) struct OverIroh {
-    identity: Identity,
+    pub(super) identity: Identity,
     pub(super) reach: Reach,
-    address: Option<String>,
-    endpoint: Option<Endpoint>,
-    server: Create<IrohServer>,
+    pub(super) address: Option<String>,
+    pub(super) endpoint: Option<Endpoint>,
+    pub(super) server: Box<dyn FnOnce(Router) -> IrohServer + Send>,
 }
 
 impl OverIroh {

@@ -3,23 +3,28 @@
 use std::{
     fmt,
     io::{self, Write as _},
-    net::{SocketAddr, ToSocketAddrs as _},
     time::Duration,
 };
 
 use tokio_util::sync::CancellationToken;
 
+#[cfg(feature = "grpc")]
+use super::address::resolve;
 #[cfg(feature = "iroh")]
-use super::over_iroh::OverIroh;
+use super::{
+    endpoint::{Identity, Reach},
+    over_iroh::OverIroh,
+};
 use super::{serving::Serving, signal::Signals};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{self, GrpcServer};
+#[cfg(feature = "iroh")]
+use crate::transport::iroh::{Endpoint, IrohServer, SecretKey};
 use crate::{
     dispatch::BoxFuture,
     runner::{Gates, Migration, Mode, Transport},
     server::Router,
-    status::{Result, Status},
-    transport::SHUTDOWN_GRACE,
+    status::{OneLine, Result, Status},
 };
 
 /// Serves a generated server or a [`Router`] over iroh, over gRPC, or over both.
@@ -44,7 +49,7 @@ use crate::{
 pub fn serve(services: impl Into<Router>) -> Serve {
     Serve {
         router: services.into(),
-        grace: SHUTDOWN_GRACE,
+        grace: Duration::from_secs(5),
         has_reflection: true,
         has_iroh: cfg!(feature = "iroh"),
         migration: None,
@@ -64,12 +69,13 @@ pub struct Serve {
     has_iroh: bool,
     migration: Option<Migration>,
     #[cfg(feature = "iroh")]
-    pub(super) iroh: OverIroh,
+    iroh: OverIroh,
     #[cfg(feature = "grpc")]
-    grpc: Option<(String, Create<GrpcServer>)>,
+    grpc: Option<(String, CreateGrpc)>,
 }
 
-pub(super) type Create<S> = Box<dyn FnOnce(Router) -> S + Send>;
+#[cfg(feature = "grpc")]
+type CreateGrpc = Box<dyn FnOnce(Router) -> GrpcServer + Send>;
 
 impl Serve {
     /// Sets the time in which calls in flight can complete during a shutdown. The default is five seconds.
@@ -174,7 +180,7 @@ impl Serve {
             })
             .unzip();
         if let Some(warning) = &warning {
-            tracing::warn!("{warning}");
+            tracing::warn!("{}", OneLine(warning));
         }
         let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
         #[cfg(feature = "iroh")]
@@ -225,9 +231,55 @@ impl Serve {
     }
 }
 
+#[cfg(feature = "iroh")]
+impl Serve {
+    /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](super::load_or_create_key).
+    pub fn key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
+        self.iroh.identity = Identity::File(path.into());
+        self
+    }
+
+    /// Sets the secret key. By default, a new key is generated.
+    pub fn key(mut self, key: SecretKey) -> Self {
+        self.iroh.identity = Identity::Key(Box::new(key));
+        self
+    }
+
+    /// Sets the UDP address for iroh, such as `"0.0.0.0:4919"` or `"127.0.0.1:0"`.
+    ///
+    /// By default, the server listens on all addresses. A server with a [`key_file`](Self::key_file) or a [`key`](Self::key) derives its
+    /// port (16384 to 24575) from the key, so that its ticket stays valid after a restart. Other servers use any free port.
+    pub fn bind(mut self, address: impl fmt::Display) -> Self {
+        self.iroh.address = Some(address.to_string());
+        self
+    }
+
+    /// Sets how clients reach the server. The default is [`Reach::Direct`].
+    pub fn reach(mut self, reach: Reach) -> Self {
+        self.iroh.reach = reach;
+        self
+    }
+
+    /// Creates the iroh server with `server`, which can set limits and add other protocols.
+    pub fn iroh_with(mut self, server: impl FnOnce(Router) -> IrohServer + Send + 'static) -> Self {
+        self.iroh.server = Box::new(server);
+        self
+    }
+
+    /// Serves on an existing endpoint, which determines the key, the sockets and the relays. The
+    /// server accepts all connections of the endpoint, and closes it at its shutdown. Add other
+    /// protocols with [`iroh_with`](Self::iroh_with) and [`IrohServer::beside`].
+    ///
+    /// Create the endpoint with [`Reach::endpoint`], which has the QUIC settings for calls.
+    pub fn endpoint(mut self, endpoint: Endpoint) -> Self {
+        self.iroh.endpoint = Some(endpoint);
+        self
+    }
+}
+
 /// Returns a warning if the settings of gRPC suggest that the program wants to restrict its callers.
 #[cfg(all(feature = "iroh", feature = "grpc"))]
-fn iroh_warning(address: SocketAddr, server: &GrpcServer) -> Option<String> {
+fn iroh_warning(address: std::net::SocketAddr, server: &GrpcServer) -> Option<String> {
     let restriction = if address.ip().is_loopback() {
         "listens only on loopback"
     } else if server.has_tls() {
@@ -273,16 +325,4 @@ impl fmt::Debug for Serve {
         fields.field("reach", &self.iroh.reach);
         fields.finish_non_exhaustive()
     }
-}
-
-/// Returns the address for a text such as `localhost:4919`. Prefers IPv4, which more clients have.
-pub(super) fn resolve(address: &str) -> Result<SocketAddr> {
-    let found = address.trim().to_socket_addrs().ok();
-    found
-        .and_then(|all| all.min_by_key(SocketAddr::is_ipv6))
-        .ok_or_else(|| {
-            Status::invalid_argument(format!(
-                "{address:?} is not an address with a port, such as 127.0.0.1:50051"
-            ))
-        })
 }

@@ -9,7 +9,3 @@ mod memory;
 mod tests;
 
 pub use memory::Memory;
-
-/// Default time in which calls in flight can complete during a shutdown.
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-pub(crate) const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(5);

@@ -106,7 +106,7 @@ async fn fail_over(channel: Channel) {
 async fn every_event_is_one_line() {
     tracing_subscriber::fmt()
         .with_ansi(false)
-        .with_env_filter(EnvFilter::new("blixard_rpc=trace,log_lines=trace"))
+        .with_env_filter(EnvFilter::new("blixard_rpc=trace,log::lines=trace"))
         .with_writer(|| Log)
         .init();
     let router = Router::new().add(ForgerServer::new(Handler));

@@ -141,7 +141,7 @@ async fn no_combination_of_layers_relays_and_faults_repeats_a_handler() {
 
 #[tokio::test]
 async fn a_refusal_is_valid_for_one_hop() {
-    let refusing = start(Router::new()).await;
+    let refusing = start(Router::new().fallback(away())).await;
     for way in Way::ALL {
         let channel = way.to(&refusing).await;
         let relay = start(Router::new().fallback(Relay::new(channel.clone()))).await;

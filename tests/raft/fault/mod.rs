@@ -58,6 +58,9 @@ pub(crate) enum Fault {
     OldFolder,
     /// Restores the first node of a grown cluster from a copy of the time when it was alone.
     FolderOfFounder,
+    /// Removes an administrator who has created a token, and kills nodes at once. Neither the key nor
+    /// its tokens may work afterwards.
+    Revoked,
     /// Separates the leader, and lets a node forget that it has elected a successor. Then only the
     /// former leader and this node run.
     ForgottenVote,
@@ -117,8 +120,9 @@ impl Fault {
     ];
 
     /// Faults of the short round with a cluster that has grown with tokens.
-    pub(crate) const OF_GROWN: [Self; 5] = [
+    pub(crate) const OF_GROWN: [Self; 6] = [
         Self::FolderOfFounder,
+        Self::Revoked,
         Self::OldFolder,
         Self::KillAll,
         Self::Damaged(DataFile::Log, Damage::LastCommit),
@@ -198,6 +202,7 @@ impl Cluster<'_> {
             Fault::Behind => self.behind(follower, &all_of(follower)).await,
             Fault::KillAll => self.kill_everything(seed.within(1..4)).await,
             Fault::FolderOfFounder => self.restore_founder(seed).await,
+            Fault::Revoked => self.revoke(leader, seed).await,
             Fault::ForgottenVote => self.forget_vote(follower).await,
             Fault::LostFolder => self.lose_folder(seed).await,
             Fault::OldFolder => self.restore_folder(seed).await,

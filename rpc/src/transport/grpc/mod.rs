@@ -70,7 +70,6 @@ mod tls;
 
 #[cfg(feature = "grpc-web")]
 pub use self::server::Origins;
-#[cfg(any(feature = "config", feature = "iroh"))]
 pub(crate) use self::server::bind;
 #[cfg(feature = "grpc-tls")]
 pub use self::tls::{ClientTls, ServerTls, key_link};

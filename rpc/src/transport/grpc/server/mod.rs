@@ -20,7 +20,6 @@ mod unary;
 #[cfg(feature = "grpc-web")]
 mod web;
 
-#[cfg(any(feature = "config", feature = "iroh"))]
 pub(crate) use self::listener::bind;
 #[cfg(feature = "grpc-web")]
 pub use self::web::Origins;
