@@ -108,11 +108,15 @@ fn in_source(text: &str) -> (Vec<String>, Vec<String>) {
         let line = rest.lines().next().unwrap_or_default();
         without_end_of_literal(line.split("\\n").next().unwrap())
     });
-    let is_example = |it: &&str| it.starts_with("  blixard ") && !it.contains("[OPTIONS]");
+    let is_example = |it: &&str| it.starts_with("  blixard ");
     let examples = text.lines().filter(is_example).map(without_end_of_literal);
     (
         spans.map(str::to_owned).collect(),
-        escaped.chain(examples).collect(),
+        // Lines of usage are no commands.
+        escaped
+            .chain(examples)
+            .filter(|it| !it.contains("[OPTIONS]"))
+            .collect(),
     )
 }
 

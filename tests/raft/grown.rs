@@ -196,7 +196,7 @@ impl Cluster<'_> {
             .unwrap();
         admin.revoke(key.public().to_string()).await.unwrap();
 
-        let down = [&[leader][..], &[1, 2, 3]][seed.below(2) as usize];
+        let down = &[vec![leader], vec![1, 2, 3]][seed.below(2) as usize];
         self.kill_all(down).await;
         self.start_all(down).await;
         self.client.put("revoked", "1").await;

@@ -33,6 +33,7 @@ pub(crate) enum Node {
         scope: NodeArgs,
     },
     /// Lists and changes the members of a cluster; the same as `blixard member`
+    #[command(after_help = "Examples:\n  blixard node member ls", mut_subcommands = below_node)]
     Member(MemberCommand),
 }
 
@@ -82,4 +83,11 @@ async fn status(nodes: &Nodes) -> Result<()> {
     }
     nodes.output.result(&list.into(), table(rows))?;
     answers.complete()
+}
+
+/// Spells the examples of a `member` command as `node member`.
+fn below_node(command: clap::Command) -> clap::Command {
+    let examples = command.get_after_help().map(ToString::to_string);
+    let examples = examples.unwrap_or_default();
+    command.after_help(examples.replace(" member ", " node member "))
 }

@@ -454,7 +454,7 @@ mod tests {
     async fn malformed_requests_are_counted() {
         let mut config = TransportConfig::new("test", 1);
         config.insecure = true;
-        let network = Network::new().custom(|_, _| unreachable!("the test opens no connection"));
+        let network = Network::new().custom(|_, _| Channel::new(Router::new()));
         let transport = Transport::new(config, network).unwrap();
         transport.set_member(Member::new(2)).unwrap();
         let router = Router::new().add(transport.server(Arc::new(Strict)));

@@ -1,38 +1,35 @@
 //! Runs one-way calls, and follows them so that a program can wait for them.
 //!
-//! A one-way call passes layers, pools and transports like a unary call, so that a refused call is
-//! sent again. Its caller polls the call until a transport reports that the request is
-//! [queued](Delivery::queued), and then leaves the rest to a task. Every channel on the way adds the
-//! call to its [`Deliveries`]. The [`Delivery`] travels in the request, so layers need not know it.
+//! The first dual channel, pool or transport that a one-way call reaches [carries](Delivery::carry)
+//! it: it returns to the caller when a transport reports that the request is
+//! [queued](Delivery::queued), and leaves the rest to a task. Layers above see the call end there.
+//! Below, it is like a unary call, so that a refused call is sent again. Every channel on the way
+//! adds the call to its [`Deliveries`]. The [`Delivery`] travels in the request, so layers need not
+//! know it.
 
 use std::{
     collections::BTreeSet,
+    mem,
     pin::pin,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
-use tokio::{
-    runtime::Handle,
-    sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use bytes::Bytes;
+use tokio::{runtime::Handle, sync::Notify};
 
-use super::{Body, Expiry, Method, Peer, Request, Response, Side};
+use super::{Body, Executions, Expiry, Peer, Request, Response, Side};
 use crate::{
     observe,
     status::{Result, Status},
 };
 
 /// The one-way calls of a channel or a client.
+#[derive(Default)]
 pub(crate) struct Deliveries {
     is_closed: AtomicBool,
-    places: Arc<Semaphore>,
-    /// Whether the last call has found no place.
-    is_stalled: AtomicBool,
     state: Mutex<State>,
     on_end: Notify,
 }
@@ -107,62 +104,6 @@ impl Deliveries {
         self.is_closed.store(true, Ordering::Relaxed);
         self.flush().await
     }
-
-    /// Makes a one-way call for a transport. If the program has built the request without a
-    /// generated client, the transport runs the call. A gateway waits for the answer, because its
-    /// caller may flush.
-    pub(crate) async fn carry<F>(
-        &self,
-        mut request: Request,
-        call: impl FnOnce(Request) -> F + Send + 'static,
-    ) -> Result<Response>
-    where
-        F: Future<Output = Result<Response>> + Send,
-    {
-        if !Delivery::is_missing(&request) {
-            return call(request).await;
-        }
-        let delivery = Delivery::of(&request).unwrap_or_default();
-        delivery.attach(&mut request);
-        let (method, executions) = (request.method.clone(), request.executions.clone());
-        let mut expiry = Expiry::new(method.clone(), Side::Client, request.deadline, None)?;
-        let call = async move { expiry.run(pin!(call(request))).await };
-        delivery.run(self, method, call).await?;
-        executions.count();
-        Ok(Response::new(Body::one(bytes::Bytes::new())))
-    }
-
-    /// Returns a place. A burst waits for the server, but a stalled server delays callers only once.
-    async fn place(&self, path: &str) -> Result<OwnedSemaphorePermit> {
-        let mut place = Arc::clone(&self.places).try_acquire_owned().ok();
-        if place.is_none()
-            && !self.is_stalled.load(Ordering::Relaxed)
-            && Handle::try_current().is_ok()
-        {
-            let freed = timeout(STALLED_AFTER, Arc::clone(&self.places).acquire_owned());
-            place = freed.await.ok().and_then(Result::ok);
-        }
-        self.is_stalled.store(place.is_none(), Ordering::Relaxed);
-        place.ok_or_else(|| {
-            Status::resource_exhausted(format!(
-                "{path}: {MAX_ONEWAY_IN_FLIGHT} one-way calls are in flight already: wait for them \
-                 with `flush`"
-            ))
-            .with_not_accepted()
-        })
-    }
-}
-
-impl Default for Deliveries {
-    fn default() -> Self {
-        Self {
-            is_closed: AtomicBool::new(false),
-            places: Arc::new(Semaphore::new(MAX_ONEWAY_IN_FLIGHT)),
-            is_stalled: AtomicBool::new(false),
-            state: Mutex::default(),
-            on_end: Notify::new(),
-        }
-    }
 }
 
 /// A one-way call. It ends when this value is dropped.
@@ -170,70 +111,84 @@ impl Default for Deliveries {
 pub(crate) struct Delivery {
     /// The channels that the call has passed, and its number in each.
     channels: Mutex<Vec<(Arc<Deliveries>, u64)>>,
-    is_running: AtomicBool,
+    /// Whether the call is being carried.
+    is_claimed: AtomicBool,
     /// Runtime that completes the call. Set when the request is queued.
-    runtime: OnceLock<Handle>,
+    runtime: Mutex<Option<Handle>>,
     on_queued: Notify,
     failure: OnceLock<Status>,
 }
 
 impl Delivery {
+    /// Returns whether this is a one-way call that nothing [carries](Self::carry) yet. A gateway
+    /// does not carry the calls of its peers but waits for the answer, because they may flush.
+    #[inline]
+    pub(crate) fn is_unclaimed(request: &Request) -> bool {
+        request.is_oneway()
+            && matches!(request.peer, Peer::Memory)
+            && Self::of(request).is_none_or(|it| !it.is_claimed.load(Ordering::Relaxed))
+    }
+
     /// Runs `call` until its request is queued, and then in a task.
     ///
     /// # Errors
     /// Returns the status of a call that has failed before it was queued.
-    pub(crate) async fn run(
-        self: &Arc<Self>,
-        deliveries: &Deliveries,
-        method: Method,
-        call: impl Future<Output = Result<Response>> + Send + 'static,
-    ) -> Result<()> {
-        let place = deliveries.place(method.path()).await?;
-        self.is_running.store(true, Ordering::Relaxed);
+    pub(crate) async fn carry<F>(
+        mut request: Request,
+        call: impl FnOnce(Request) -> F + Send + 'static,
+    ) -> Result<Response>
+    where
+        F: Future<Output = Result<Response>> + Send,
+    {
+        let this = Self::of(&request).unwrap_or_default();
+        this.attach(&mut request);
+        // A layer above may give up this attempt, and make another one.
+        let mut claim = Claim::new(&this);
+        // For the layers above, all attempts below are one.
+        let refused = mem::replace(&mut request.executions, Executions::UNWATCHED).send();
+        let (method, deadline) = (request.method.clone(), request.deadline);
         let mut call = Box::pin(async move {
-            let (_place, mut body) = (place, call.await?.body);
+            let mut body = call(request).await?.body;
             while body.next().await.transpose()?.is_some() {}
             Ok(())
         });
+        let queued = || Response::new(Body::one(Bytes::new()));
         let runtime = loop {
             tokio::select! {
                 biased;
-                result = &mut call => return result,
-                () = self.on_queued.notified() => {}
+                result = &mut call => return result.map(|()| queued()).inspect_err(refused),
+                () = this.on_queued.notified() => {}
             }
-            if let Some(runtime) = self.runtime.get() {
+            if let Some(runtime) = lock(&this.runtime).take() {
                 break runtime;
             }
         };
-        let mut unfinished = Unfinished(Some(Arc::clone(self)));
+        claim.is_detached = true;
         runtime.spawn(async move {
-            let result = call.await;
-            if let (Some(delivery), Err(status)) = (unfinished.take(), result) {
+            // The timer belongs to the runtime of the task. The caller may have none.
+            let result = async {
+                let mut expiry = Expiry::new(method.clone(), Side::Client, deadline, None)?;
+                expiry.run(pin!(call)).await
+            };
+            if let Err(status) = result.await {
                 if status.was_accepted() {
                     tracing::debug!(path = method.path(), %status, "a one-way call failed");
                 } else {
                     observe::oneway_dropped(method.path(), &status);
                 }
-                delivery.fail(status);
+                claim.delivery.fail(status);
             }
+            claim.end();
         });
-        Ok(())
+        Ok(queued())
     }
 
-    /// Lets the caller of a one-way call continue. Without a runtime, the caller completes the call.
-    pub(crate) fn queued(request: &Request, runtime: Option<Handle>) {
-        if let Some(delivery) = Self::of(request)
-            && let Some(runtime) = runtime
-            && delivery.runtime.set(runtime).is_ok()
-        {
+    /// Lets the caller of a one-way call continue, and `runtime` complete the call.
+    pub(crate) fn queued(request: &Request, runtime: Handle) {
+        if let Some(delivery) = Self::of(request) {
+            *lock(&delivery.runtime) = Some(runtime);
             delivery.on_queued.notify_one();
         }
-    }
-
-    /// Returns whether this program has built the request, and nothing [runs](Self::run) the call.
-    pub(crate) fn is_missing(request: &Request) -> bool {
-        matches!(request.peer, Peer::Memory)
-            && Self::of(request).is_none_or(|it| !it.is_running.load(Ordering::Relaxed))
     }
 
     /// Adds the delivery to a request. The reference is weak, because a handler in the same process
@@ -280,21 +235,34 @@ impl Drop for Delivery {
     }
 }
 
-/// Fails a call whose task is dropped, because its runtime ends.
-struct Unfinished(Option<Arc<Delivery>>);
+/// Marks a call as carried. Fails it if its task is dropped, because the runtime ends.
+struct Claim {
+    delivery: Arc<Delivery>,
+    is_detached: bool,
+}
 
-impl Unfinished {
-    fn take(&mut self) -> Option<Arc<Delivery>> {
-        self.0.take()
+impl Claim {
+    fn new(delivery: &Arc<Delivery>) -> Self {
+        delivery.is_claimed.store(true, Ordering::Relaxed);
+        // An earlier attempt may have been queued, and refused at once.
+        *lock(&delivery.runtime) = None;
+        Self {
+            delivery: Arc::clone(delivery),
+            is_detached: false,
+        }
+    }
+
+    fn end(mut self) {
+        self.is_detached = false;
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for Claim {
     fn drop(&mut self) {
-        if let Some(delivery) = &self.0 {
-            delivery.fail(Status::unavailable(
-                "the task that carried the call was ended",
-            ));
+        self.delivery.is_claimed.store(false, Ordering::Relaxed);
+        if self.is_detached {
+            let ended = Status::unavailable("the task that carried the call was ended");
+            self.delivery.fail(ended);
         }
     }
 }
@@ -308,9 +276,3 @@ fn closed() -> Status {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
-
-/// Maximum number of one-way calls in flight on a channel.
-pub(crate) const MAX_ONEWAY_IN_FLIGHT: usize = 4096;
-
-/// Maximum time for which a call waits for a place.
-const STALLED_AFTER: Duration = Duration::from_secs(5);

@@ -25,8 +25,6 @@ pub use certificate::Certificate;
 pub use context::Context;
 #[doc(hidden)]
 pub use context::IsContext;
-#[cfg(test)]
-pub(crate) use delivery::MAX_ONEWAY_IN_FLIGHT;
 pub(crate) use delivery::{Deliveries, Delivery};
 pub use error::CallError;
 #[doc(hidden)]

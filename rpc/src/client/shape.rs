@@ -184,42 +184,6 @@ impl<C: Dispatch> Client<C> {
         }
     }
 
-    /// Like [`oneway`](Self::oneway), but a clone of the client follows the queued call, and sends it again if the server refuses it.
-    /// Generated clients use this method.
-    pub async fn oneway_resent<Q: Send + 'static>(
-        &self,
-        method: &'static MethodDescriptor,
-        request: Q,
-    ) where
-        C: Clone,
-    {
-        let delivery = Arc::<Delivery>::default();
-        delivery.add_to(self.deliveries());
-        let call = async {
-            let mut caller = self.begin(method)?;
-            let (client, carried, deadline) =
-                (self.clone(), Arc::clone(&delivery), caller.deadline);
-            let call = async move {
-                // A queued call outlives the handler that has made it, so it has no parent.
-                let mut call = Outgoing {
-                    deadline,
-                    expiry: Expiry::new(Method::Known(method), Side::Client, deadline, None)?,
-                    ..client.begin(method)?
-                };
-                Ok(client
-                    .dispatch_one(&mut call, request, Some(&carried))
-                    .await?
-                    .0)
-            };
-            let queued = delivery.run(self.deliveries(), Method::Known(method), call);
-            caller.expiry.run(pin!(queued)).await
-        };
-        if let Err(status) = call.await {
-            observe::oneway_dropped(method.path, &status);
-            delivery.fail(status);
-        }
-    }
-
     fn begin(&self, method: &'static MethodDescriptor) -> Result<Outgoing<'_>> {
         let options = self.options.as_deref();
         let (deadline, parent) = match options {
@@ -290,10 +254,6 @@ impl<C: Dispatch> Client<C> {
             delivery.attach(&mut request);
         }
         let result = call.expiry.run(pin!(self.channel.dispatch(request))).await;
-        // The caller of a one-way call has continued, and may capture the metadata of another call.
-        if delivery.is_some() {
-            return result;
-        }
         call.captured(result)
     }
 

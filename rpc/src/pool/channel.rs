@@ -18,7 +18,7 @@ use super::{
     target::{HasWaiter, Target},
 };
 use crate::{
-    call::{Codec, Deliveries, Method, Request, Response, send},
+    call::{Codec, Deliveries, Delivery, Method, Request, Response, send},
     dispatch::{BoxFuture, Connect, Dispatch},
     method::ServiceDescriptor,
     status::{Result, Status},
@@ -273,13 +273,32 @@ impl<C: Connect> PooledChannel<C> {
     }
 }
 
+impl<C: Connect> PooledChannel<C> {
+    fn send(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        let attempts = Attempts::new(&self.target, self.retries, &request);
+        send(attempts, &self.target.kept_bytes, request)
+    }
+
+    fn carry(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
+        let this = self.clone();
+        Box::pin(Delivery::carry(request, |mut request| async move {
+            this.deliveries.admit(&request)?;
+            // A `Retry` above never learns that a queued call was refused.
+            request.recall = None;
+            this.send(request).await
+        }))
+    }
+}
+
 impl<C: Connect> Dispatch for PooledChannel<C> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        if let Err(status) = self.deliveries.admit(&request) {
-            return ready(Err(status)).left_future();
+        if Delivery::is_unclaimed(&request) {
+            return self.carry(request).left_future();
         }
-        let attempts = Attempts::new(&self.target, self.retries, &request);
-        send(attempts, &self.target.kept_bytes, request).right_future()
+        if let Err(status) = self.deliveries.admit(&request) {
+            return ready(Err(status)).boxed().left_future();
+        }
+        self.send(request).right_future()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -24,7 +24,7 @@ use crate::{
     dispatch::BoxFuture,
     runner::{Gates, Migration, Mode, Transport},
     server::Router,
-    status::{OneLine, Result, Status},
+    status::{Result, Status},
 };
 
 /// Serves a generated server or a [`Router`] over iroh, over gRPC, or over both.
@@ -180,7 +180,7 @@ impl Serve {
             })
             .unzip();
         if let Some(warning) = &warning {
-            tracing::warn!("{}", OneLine(warning));
+            tracing::warn!(reason = warning, "iroh listens on all addresses");
         }
         let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
         #[cfg(feature = "iroh")]

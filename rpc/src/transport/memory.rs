@@ -10,10 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{runtime::Handle, task::yield_now};
 
+use super::oneway::OnewayCalls;
 use crate::{
-    call::{Body, BodyStream, Codec, Deliveries, Delivery, Peer, Request, Response},
+    call::{Body, BodyStream, Codec, Peer, Request, Response},
     dispatch::{BoxFuture, Dispatch},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -31,7 +31,7 @@ use crate::{
 pub struct Memory<D> {
     inner: Arc<D>,
     codec: Codec,
-    oneway: Arc<Deliveries>,
+    oneway: Arc<OnewayCalls>,
 }
 
 impl<D: Dispatch> Memory<D> {
@@ -84,9 +84,6 @@ impl<D: Dispatch> Memory<D> {
         let inner = Arc::clone(&self.inner);
         let call = |mut request: Request| async move {
             request.peer = Peer::Memory;
-            Delivery::queued(&request, Handle::try_current().ok());
-            // The caller leaves the call to a task before the handler begins.
-            yield_now().await;
             inner.dispatch(request).await
         };
         self.oneway.carry(request, call).await

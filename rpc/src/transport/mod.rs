@@ -5,6 +5,7 @@ pub mod grpc;
 #[cfg(feature = "iroh")]
 pub mod iroh;
 mod memory;
+mod oneway;
 #[cfg(test)]
 mod tests;
 

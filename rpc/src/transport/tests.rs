@@ -11,10 +11,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout};
 
-use super::memory::{Memory, cancellable};
+use super::{
+    memory::{Memory, cancellable},
+    oneway::MAX_ONEWAY_IN_FLIGHT,
+};
 use crate::{
     CallOptions, Channel, Code, Dispatch, Priority, ResponseMetadata, Result, Status, Streaming,
-    call::MAX_ONEWAY_IN_FLIGHT,
     call::{Body, BodyStream, Codec, Request, Response},
     client::Client,
     fixture::*,
@@ -442,7 +444,7 @@ async fn oneway_calls_are_dropped_while_no_handler_ends() {
     assert!(crate::observe::oneway_dropped_total() >= before + 3);
     let status = client.flush().await.unwrap_err();
     assert!(
-        status.message().starts_with("4099 one-way calls failed"),
+        status.message().starts_with("1027 one-way calls failed"),
         "{status}"
     );
     client.oneway(method(NOTE), Text::from("again")).await;

@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use blixard_harness::net::soon;
 use blixard_rpc::{
-    Channel, Code, Dispatch, Memory, Pool, Result, Router,
+    CallOptions, Channel, Code, Dispatch, Layer as _, Memory, Pool, Result, Router,
     call::{Request, Response},
     client::Client,
     connect, iroh_service,
+    middleware::Limit,
     runner::DualChannel,
     serve,
+    testing::Faults,
     transport::iroh::{AcceptConfig, IrohConnector, IrohServer, SecretKey},
 };
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 
 use super::work::{Way, Work as _, WorkClient, WorkNoteRequest, WorkService, Worker, call, start};
 
@@ -218,4 +221,48 @@ async fn a_client_whose_channel_is_not_clone_flushes_too() {
         client.flush().await.unwrap();
         assert_eq!(worker.runs(id), 1, "{way:?}");
     }
+}
+
+#[tokio::test]
+async fn a_layer_of_a_client_sees_a_one_way_call_only_until_it_is_queued() {
+    let worker = Worker::default();
+    let server = start(worker.router()).await;
+    for (id, way) in (0..).zip(Way::ALL) {
+        let limited = Limit::new("notes", 1).layer(way.to(&server).await);
+        let client = WorkClient::new(Channel::new(limited));
+        for _ in 0..20 {
+            client.note(id, Bytes::new()).await;
+        }
+        client.flush().await.unwrap();
+        assert_eq!(worker.runs(id), 20, "{way:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_pool_sends_refused_one_way_calls_again() {
+    let (worker, faults) = (Worker::default(), Faults::new(1).refuse(100));
+    let server = start(worker.router().layer(faults.clone())).await;
+    for (id, way) in [(0, Way::Iroh), (1, Way::Grpc)] {
+        let client = WorkClient::new(way.to(&server).await);
+        for _ in 0..100 {
+            client.note(id, Bytes::new()).await;
+        }
+        client.flush().await.unwrap();
+        assert_eq!(worker.runs(id), 100, "{way:?}");
+    }
+    assert!(faults.injected().refused > 0);
+}
+
+#[tokio::test]
+async fn a_one_way_call_with_a_deadline_needs_no_runtime_of_its_caller() {
+    let worker = Worker::default();
+    let server = start(worker.router()).await;
+    let client = WorkClient::new(Way::Iroh.to(&server).await);
+    client.unary(0).await.unwrap();
+    let client = client.with(CallOptions::new().deadline(Duration::from_secs(60)));
+    let caller = client.clone();
+    let queued = std::thread::spawn(move || caller.note(1, Bytes::new()).now_or_never());
+    assert_eq!(queued.join().unwrap(), Some(()));
+    client.flush().await.unwrap();
+    assert_eq!(worker.runs(1), 1);
 }

@@ -50,10 +50,7 @@ pub(super) fn connect(service: &Service) -> Option<TokenStream> {
 
 fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
     let cfgs = &method.cfgs;
-    let mut shape = common::shape(method);
-    if matches!(method.response, Response::Nothing) {
-        shape = Ident::new("oneway_resent", shape.span());
-    }
+    let shape = common::shape(method);
     let index = common::index(service, position);
     let signature = common::with_explicit_future(&client_signature(method));
     let (made, request) = match &method.request {

@@ -23,7 +23,7 @@ use super::{
     stream,
 };
 use crate::{
-    call::{Body, Codec, Deliveries, Delivery, Recall, Request, Response, unless_recalled},
+    call::{Body, Codec, Delivery, Recall, Request, Response, unless_recalled},
     dispatch::{BoxFuture, Dispatch},
     link::{
         io::Link,
@@ -155,9 +155,8 @@ impl<'a, L: Link> Call<'a, L> {
     /// Sends the request, or changes to the phase that the call must wait in first.
     fn send(&mut self, cx: &mut Context<'_>) -> Result<()> {
         let state = self.connection.state();
-        let has_no_client = |it: &mut Request| it.is_oneway() && Delivery::is_missing(it);
-        if let Some(request) = self.request.take_if(has_no_client) {
-            self.phase = Phase::OnStream(without_client(self.connection.clone(), request));
+        if let Some(request) = self.request.take_if(|it| Delivery::is_unclaimed(it)) {
+            self.phase = Phase::OnStream(carry(self.connection.clone(), request));
             return Ok(());
         }
         let Some(request) = &self.request else {
@@ -262,14 +261,14 @@ impl<'a, L: Link> Call<'a, L> {
     }
 }
 
-/// Makes a one-way call that no client has begun. The permits of the connection limit such calls.
+/// Makes a one-way call that no pool carries. The permits of the connection limit such calls.
 #[cold]
-fn without_client<L: Link>(
+fn carry<L: Link>(
     connection: Connection<L>,
     request: Request,
 ) -> BoxFuture<'static, Result<Response>> {
     let call = |request| async move { connection.dispatch(request).await };
-    Box::pin(async { Deliveries::default().carry(request, call).await })
+    Box::pin(Delivery::carry(request, call))
 }
 
 /// Call in the table of a lane that waits for its answer. Dropping it before the answer arrives cancels the call.

@@ -2,9 +2,11 @@
 
 use std::{fmt, sync::Arc};
 
+use futures_util::FutureExt as _;
+
 use super::{config::DualConfig, counts::DualStats, failover::Failover, state::ChannelState};
 use crate::{
-    call::{Codec, Request, Response, send},
+    call::{Codec, Delivery, Request, Response, send},
     dispatch::{BoxFuture, Channel, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
     runner::{Carry, Migration, MigrationStrategy, Prefer},
@@ -97,12 +99,29 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
     }
 }
 
-impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
-    async fn dispatch(&self, request: Request) -> Result<Response> {
+impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
+    async fn send(&self, request: Request) -> Result<Response> {
         let shared = &*self.shared;
         let route = shared.route(&request.method).await;
         let failover = Failover::new(shared, route, request.method.clone());
         send(failover, &shared.kept_bytes, request).await
+    }
+
+    fn carry(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
+        let this = self.clone();
+        Box::pin(Delivery::carry(request, |request| async move {
+            this.send(request).await
+        }))
+    }
+}
+
+impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        if Delivery::is_unclaimed(&request) {
+            self.carry(request).left_future()
+        } else {
+            self.send(request).right_future()
+        }
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -28,7 +28,7 @@ use super::{
     streams::Streams,
 };
 use crate::{
-    call::{Deliveries, Delivery, Method, Recall, Request, Response, unless_recalled},
+    call::{Method, Recall, Request, Response, unless_recalled},
     dispatch::Dispatch,
     method::Priority,
     places::{Place, Places},
@@ -40,6 +40,7 @@ use crate::{
             WakeFilter, Windows, client_builder,
         },
     },
+    transport::oneway::OnewayCalls,
 };
 
 /// An open connection to a gRPC server. Clones share the same connection.
@@ -65,7 +66,7 @@ struct Inner {
     /// Limits the calls in flight to the number that the server accepts at once. Calls wait here rather than in `h2`, which has no
     /// priorities.
     places: Arc<Places>,
-    oneway: Arc<Deliveries>,
+    oneway: Arc<OnewayCalls>,
     confirmed: Confirmed,
     local_addr: Option<SocketAddr>,
     /// Reason why the connection accepts no new calls; `None` while it accepts calls.
@@ -204,7 +205,6 @@ impl GrpcConnection {
     async fn call_oneway(&self, request: Request) -> Result<Response> {
         let this = self.clone();
         let call = |request: Request| async move {
-            Delivery::queued(&request, Handle::try_current().ok());
             let refused = request.executions.send();
             this.call(request).await.inspect_err(refused)
         };

@@ -19,7 +19,7 @@ use super::{
     confirm::Confirmed,
 };
 use crate::{
-    call::{Deliveries, Delivery, Request, Response, unless_recalled},
+    call::{Request, Response, unless_recalled},
     dispatch::Dispatch,
     status::{Result, Status},
     transport::grpc::http2::lock,
@@ -28,6 +28,7 @@ use crate::{
         encoding::Encoding,
         status::{self, Sent},
     },
+    transport::oneway::OnewayCalls,
 };
 
 /// Calls gRPC servers over a tower service that carries HTTP/2, such as tonic's `Channel`. The service may use TLS and balance calls over
@@ -52,7 +53,7 @@ pub struct Grpc<S> {
     origin: Origin,
     /// Path and query of the origin, if it has any.
     prefix: Option<PathAndQuery>,
-    oneway: Arc<Deliveries>,
+    oneway: Arc<OnewayCalls>,
     confirmed: Confirmed,
 }
 
@@ -152,9 +153,6 @@ where
     async fn dispatch(&self, request: Request) -> Result<Response> {
         let this = self.clone();
         let call = |request: Request| async move {
-            if request.is_oneway() {
-                Delivery::queued(&request, tokio::runtime::Handle::try_current().ok());
-            }
             let head = (request.method.clone(), request.metadata.clone());
             let refused = request.executions.send();
             let mut status = match this.clone().call(request).await {
