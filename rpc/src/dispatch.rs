@@ -66,7 +66,7 @@ pub trait Dispatch: Send + Sync + 'static {
     /// this method. By default, the connections stay open until they are dropped.
     ///
     /// # Errors
-    /// Returns the errors of [`Channel::flush`] for the channels below.
+    /// Fails if a connection cannot be closed. Failed one-way calls are left to [`Channel::flush`].
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(ready(Ok(())))
     }
@@ -190,8 +190,8 @@ impl Channel {
     /// # Errors
     /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
     pub async fn close(&self) -> Result<()> {
-        let flushed = self.deliveries.close().await;
-        flushed.and(self.inner.close_erased().await)
+        let closed = self.close_channel().await;
+        self.flush().await.and(closed)
     }
 
     /// Calls [`Dispatch::dispatch_owned`] on the erased dispatch.
@@ -231,7 +231,10 @@ impl Dispatch for Channel {
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.close())
+        Box::pin(async {
+            self.deliveries.close().await;
+            self.inner.close_erased().await
+        })
     }
 }
 

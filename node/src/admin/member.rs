@@ -203,7 +203,8 @@ async fn with_tokens<T, F: Future<Output = Result<T, Status>>>(
     done.map_err(|status| match status.code() {
         // A leader of an earlier release has no rule for the forwarded call, and denies it.
         Code::Unimplemented | Code::PermissionDenied => {
-            format!("{status}; the command needs this release on all nodes").into()
+            format!("{status}; the command needs the role admin, and this release on all nodes")
+                .into()
         }
         _ => status.into(),
     })

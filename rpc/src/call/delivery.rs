@@ -68,22 +68,8 @@ impl Deliveries {
     /// # Errors
     /// Fails if a call has failed since the last flush. Concurrent flushes all report it.
     pub(crate) async fn flush(&self) -> Result<()> {
-        let (end, reported) = {
-            let state = lock(&self.state);
-            (state.next, state.reported)
-        };
-        loop {
-            // Created before the check, so that no notification is missed.
-            let ended = self.on_end.notified();
-            if lock(&self.state)
-                .in_flight
-                .first()
-                .is_none_or(|first| *first >= end)
-            {
-                break;
-            }
-            ended.await;
-        }
+        let reported = lock(&self.state).reported;
+        self.wait().await;
         let mut state = lock(&self.state);
         state.reported = state.failed;
         let (Some(last), failed @ 1..) = (&state.last_failure, state.failed - reported) else {
@@ -99,10 +85,26 @@ impl Deliveries {
         Err(Status::new(last.code(), message).with_source(last.clone()))
     }
 
-    /// Refuses further calls, and then flushes.
-    pub(crate) async fn close(&self) -> Result<()> {
+    /// Refuses further calls, and waits for the others. A later flush reports their failures.
+    pub(crate) async fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
-        self.flush().await
+        self.wait().await;
+    }
+
+    async fn wait(&self) {
+        let end = lock(&self.state).next;
+        loop {
+            // Created before the check, so that no notification is missed.
+            let ended = self.on_end.notified();
+            if lock(&self.state)
+                .in_flight
+                .first()
+                .is_none_or(|first| *first >= end)
+            {
+                break;
+            }
+            ended.await;
+        }
     }
 }
 

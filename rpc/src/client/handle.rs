@@ -70,7 +70,9 @@ impl<C: Dispatch> Client<C> {
     /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
     pub async fn close(&self) -> Result<()> {
         let flushed = self.flush().await;
-        flushed.and(self.channel.close_channel().await)
+        let closed = self.channel.close_channel().await;
+        // Clones may have made further calls meanwhile.
+        flushed.and(self.flush().await).and(closed)
     }
 
     /// Returns the record of one-way calls. That of a [`Channel`] must also learn of the calls that fail

@@ -87,7 +87,6 @@ impl<C: Connect> Pool<C> {
     /// Creates a pool whose calls wait for a server that restarts, because they have no other server.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn waiting_for_restarts(connect: C, config: PoolConfig) -> Self {
-        const RESTART_TIME: Duration = Duration::from_secs(3);
         Self::build(connect, config, RESTART_TIME)
     }
 
@@ -258,11 +257,8 @@ impl<C: Connect> PooledChannel<C> {
     /// # Errors
     /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
     pub async fn close(&self) -> Result<()> {
-        let mut result = self.deliveries.close().await;
-        for entry in self.target.entries() {
-            result = result.and(entry.close().await);
-        }
-        result
+        let closed = self.close_channel().await;
+        self.flush().await.and(closed)
     }
 
     /// Returns whether the peer currently has an open connection.
@@ -290,6 +286,9 @@ impl<C: Connect> PooledChannel<C> {
     }
 }
 
+/// Time for which the calls of `connect` wait for the restart of a server.
+pub(crate) const RESTART_TIME: Duration = Duration::from_secs(3);
+
 impl<C: Connect> Dispatch for PooledChannel<C> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         if Delivery::is_unclaimed(&request) {
@@ -302,7 +301,14 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.close())
+        Box::pin(async {
+            self.deliveries.close().await;
+            let mut result = Ok(());
+            for entry in self.target.entries() {
+                result = result.and(entry.close().await);
+            }
+            result
+        })
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

@@ -8,6 +8,7 @@ mod resend;
 mod slot;
 mod target;
 
+pub(crate) use channel::RESTART_TIME;
 pub use channel::{Pool, PooledChannel};
 pub use config::PoolConfig;
 pub use target::MAX_ADDRESSES;

@@ -14,7 +14,7 @@ use crate::transport::grpc::{GrpcConnector, GrpcPeer};
 use crate::{dispatch::Connect, pool::Pool};
 use crate::{
     dispatch::{BoxFuture, Channel},
-    pool::PoolConfig,
+    pool::{PoolConfig, RESTART_TIME},
     runner::{DualChannel, Prefer},
     status::{Result, Status},
 };
@@ -218,7 +218,7 @@ impl<T> Connecting<T> {
         if !self.is_lazy {
             either(first_ready, second_ready).await?;
         }
-        Ok(Channel::new(dual))
+        Ok(Channel::new(dual.waiting_for_restarts(RESTART_TIME)))
     }
 
     #[cfg_attr(

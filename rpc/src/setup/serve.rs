@@ -30,7 +30,7 @@ use crate::{
 /// Serves a generated server or a [`Router`] over iroh, over gRPC, or over both.
 ///
 /// Awaiting the result prints the ticket to standard output, and serves until Ctrl-C or SIGTERM. Calls in flight then have five seconds to
-/// complete; a second signal ends the wait. [`Serve::spawn`] serves in the background instead, without output and without signals.
+/// complete; a second signal ends the wait. [`Serve::spawn`] serves in the background instead, without the ticket and without signals.
 ///
 /// Every client that has the ticket can call. Add [`Authorize`](crate::middleware::Authorize) to the router to restrict the callers.
 ///
@@ -159,8 +159,6 @@ impl Serve {
             .as_ref()
             .filter(|_| self.has_iroh && self.iroh.is_on_all_addresses())
             .and_then(|(listener, server)| iroh_warning(listener.local_addr().ok()?, server));
-        #[cfg(not(all(feature = "iroh", feature = "grpc")))]
-        let warning = None;
         #[cfg(feature = "iroh")]
         let (iroh, local) = if self.has_iroh {
             let started = self.iroh.start(&self.router, gated(Transport::Iroh), &stop);
@@ -179,8 +177,14 @@ impl Serve {
                 (server, tcp.map(|address| (address, is_tls)))
             })
             .unzip();
-        if let Some(warning) = &warning {
-            tracing::warn!(reason = warning, "iroh listens on all addresses");
+        #[cfg(all(feature = "iroh", feature = "grpc"))]
+        match warning {
+            Some(reason) if tracing::enabled!(tracing::Level::WARN) => {
+                tracing::warn!(reason, "iroh listens on all addresses");
+            }
+            // Programs without a log also show the warning.
+            Some(reason) => drop(writeln!(io::stderr(), "warning: {reason}")),
+            None => {}
         }
         let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
         #[cfg(feature = "iroh")]
@@ -209,7 +213,6 @@ impl Serve {
             #[cfg(feature = "grpc")]
             tcp: tcp.flatten(),
             gates,
-            warning,
             stop,
             task,
         })
@@ -304,12 +307,6 @@ impl IntoFuture for Serve {
             let _stop = server.stop.clone().drop_guard();
             // The reader of the ticket may send a signal immediately.
             let signals = Signals::new()?;
-            // Programs without a log also show the warning.
-            if let Some(warning) = &server.warning
-                && !tracing::enabled!(tracing::Level::WARN)
-            {
-                let _ = writeln!(io::stderr(), "warning: {warning}");
-            }
             let _ = writeln!(io::stdout(), "{}", server.ticket());
             server.until(signals).await;
             Ok(())

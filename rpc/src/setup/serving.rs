@@ -29,7 +29,6 @@ pub struct Serving {
     #[cfg(feature = "grpc")]
     pub(super) tcp: Option<(SocketAddr, bool)>,
     pub(super) gates: Option<Gates>,
-    pub(super) warning: Option<String>,
     pub(super) stop: CancellationToken,
     pub(super) task: JoinHandle<()>,
 }

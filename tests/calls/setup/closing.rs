@@ -266,3 +266,14 @@ async fn a_one_way_call_with_a_deadline_needs_no_runtime_of_its_caller() {
     client.flush().await.unwrap();
     assert_eq!(worker.runs(1), 1);
 }
+
+#[tokio::test]
+async fn close_does_not_report_what_a_flush_has_reported() {
+    let server = start(Router::new()).await;
+    for way in Way::ALL {
+        let client = WorkClient::new(way.to(&server).await);
+        client.note(0, Bytes::new()).await;
+        client.flush().await.unwrap_err();
+        client.close().await.unwrap();
+    }
+}

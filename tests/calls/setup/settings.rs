@@ -162,3 +162,37 @@ async fn liveness_decides_when_a_silent_server_is_lost() {
     thaw.send(()).unwrap();
     server.join().unwrap();
 }
+
+#[tokio::test]
+async fn no_call_fails_while_a_server_restarts_that_carries_it_on_one_transport() {
+    for (carry, is_iroh_first) in [
+        (Carry::Iroh, true),
+        (Carry::Iroh, false),
+        (Carry::Grpc, true),
+    ] {
+        let key = SecretKey::generate();
+        let start = |udp: String, tcp: String| {
+            let server = serve(MirrorServer::new(Plain))
+                .key(key.clone())
+                .bind(udp)
+                .grpc(tcp);
+            server
+                .migration(Migration::new(MigrationStrategy::new(carry)))
+                .spawn()
+        };
+        let server = start("127.0.0.1:0".into(), "127.0.0.1:0".into())
+            .await
+            .unwrap();
+        let udp = server.endpoint().bound_sockets()[0].to_string();
+        let tcp = server.grpc_addr().unwrap().to_string();
+        let mut targets = [server.grpc_url().unwrap(), server.ticket()];
+        targets.rotate_left(is_iroh_first.into());
+        let channel = connect(&targets[0]).or(&targets[1]).await.unwrap();
+        caller(channel.clone()).await;
+
+        server.shutdown().await;
+        let (_, server) = tokio::join!(caller(channel.clone()), start(udp, tcp));
+        caller(channel).await;
+        server.unwrap().shutdown().await;
+    }
+}

@@ -1,6 +1,6 @@
 //! [`DualChannel`]: one channel over two transports.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 
@@ -41,6 +41,7 @@ use crate::{
 pub struct DualChannel<I: Dispatch = Channel, G: Dispatch = Channel> {
     shared: Arc<ChannelState<I, G>>,
     _monitor: Arc<MonitorGuard<I, G>>,
+    restart_time: Duration,
 }
 
 /// Stops the monitor task when the last clone of the channel is dropped. The sides are dropped with it.
@@ -71,7 +72,14 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
         Self {
             shared,
             _monitor: monitor,
+            restart_time: Duration::ZERO,
         }
+    }
+
+    /// Lets calls that both sides refuse begin again for this time.
+    pub(crate) fn waiting_for_restarts(mut self, restart_time: Duration) -> Self {
+        self.restart_time = restart_time;
+        self
     }
 
     /// Returns the statistics of the channel and of its two sides.
@@ -103,7 +111,7 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
     async fn send(&self, request: Request) -> Result<Response> {
         let shared = &*self.shared;
         let route = shared.route(&request.method).await;
-        let failover = Failover::new(shared, route, request.method.clone());
+        let failover = Failover::new(shared, route, request.method.clone(), self.restart_time);
         send(failover, &shared.kept_bytes, request).await
     }
 
@@ -151,6 +159,7 @@ impl<I: Dispatch, G: Dispatch> Clone for DualChannel<I, G> {
         Self {
             shared: Arc::clone(&self.shared),
             _monitor: Arc::clone(&self._monitor),
+            restart_time: self.restart_time,
         }
     }
 }

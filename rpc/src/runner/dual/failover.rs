@@ -3,6 +3,7 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use futures_util::future::OptionFuture;
+use tokio::time::Instant;
 
 use super::state::{ChannelState, Route};
 use crate::{
@@ -29,10 +30,18 @@ pub(super) struct Failover<'a, I: Dispatch, G: Dispatch> {
     next: Option<(Transport, Status)>,
     /// Side and status of the attempt before the current one.
     previous: Option<(Transport, Status)>,
+    restart_time: Duration,
+    /// Time at which both sides have first refused the call.
+    refused_at: Option<Instant>,
 }
 
 impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
-    pub(super) const fn new(state: &'a ChannelState<I, G>, route: Route, method: Method) -> Self {
+    pub(super) const fn new(
+        state: &'a ChannelState<I, G>,
+        route: Route,
+        method: Method,
+        restart_time: Duration,
+    ) -> Self {
         Self {
             state,
             route,
@@ -41,6 +50,8 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
             was_silent: false,
             next: None,
             previous: None,
+            restart_time,
+            refused_at: None,
         }
     }
 
@@ -79,6 +90,14 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
         let has_moved =
             to == *side && revision(before).is_some_and(|it| revision(status) > Some(it));
         (has_moved && self.attempts < MAX_ATTEMPTS).then(|| self.follow(to))
+    }
+
+    /// Returns whether the call waits for a restart. Meanwhile, one side can be closed while the
+    /// other redirects to it.
+    fn may_be_restarting(&mut self, status: &Status) -> bool {
+        status.code() == Code::Unavailable
+            && !status.was_accepted()
+            && self.refused_at.get_or_insert_with(Instant::now).elapsed() < self.restart_time
     }
 
     fn follow(&self, to: Transport) -> Transport {
@@ -138,6 +157,11 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
             None => self.after_first(status),
             Some(previous) => self.after_later(previous, status),
         };
+        if next.is_none() && self.may_be_restarting(status) {
+            self.route = self.state.route(&self.method).await;
+            (self.attempts, self.was_silent, self.previous) = (0, false, None);
+            return Some(RESTART_PAUSE);
+        }
         self.next = Some((next?, status.clone()));
         Some(Duration::ZERO)
     }
@@ -184,3 +208,6 @@ fn is_sign_of_life(result: &Result<Response>, is_oneway: bool) -> bool {
 
 /// Maximum number of attempts of a call whose service keeps moving.
 const MAX_ATTEMPTS: u32 = 8;
+
+/// Delay before a call that waits for a restart begins again.
+const RESTART_PAUSE: Duration = Duration::from_millis(50);
