@@ -140,7 +140,7 @@ const _: () = {
             async move { self.0.with(cx).bidirectional(&__METHODS[3], lines).await }
         }
         fn note(&self, event: Event) -> impl __rpc::Future<Output = ()> + __rpc::Send {
-            self.0.oneway_resent(&__METHODS[4], event)
+            self.0.oneway(&__METHODS[4], event)
         }
     }
     ::blixard_rpc::__shared!(
