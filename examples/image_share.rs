@@ -16,8 +16,8 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Memory, Router, connect,
-    transport::iroh::{ALPN, EndpointAddr, IrohPeer, IrohServer, SecretKey, bind, presets},
+    Reach, connect, serve,
+    transport::iroh::{EndpointAddr, IrohPeer, IrohServer, bind, presets},
 };
 use blixard_services::image::{
     self, Done, GetEvent, ImageConfig, ImageFormat, ImageHost, Images, ImagesClient, Provider,
@@ -56,7 +56,7 @@ async fn show(folder: &Path) -> Result<(), Box<dyn Error>> {
     assert_eq!(hash, nodes[1].1, "the same content is the same image");
 
     println!("a third node fetches the image from both");
-    let (host, images, _serving) = node(&folder.join("three")).await?;
+    let (host, images) = node(&folder.join("three")).await?;
     let providers: Vec<Provider> = nodes.iter().map(|it| it.2.clone()).collect();
     let mut one = Some(&mut nodes[0].0.0);
     let kill = |done_bytes| match one.take_if(|_| done_bytes > IMAGE_BYTES / 4) {
@@ -162,30 +162,27 @@ async fn fetch(
 
 /// Starts a node that serves calls and the content of images on one endpoint. In this example, every node may fetch
 /// images.
-async fn node(
-    folder: &Path,
-) -> Result<(ImageHost, ImagesClient, iroh::protocol::Router), Box<dyn Error>> {
-    let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
+async fn node(folder: &Path) -> Result<(ImageHost, ImagesClient), Box<dyn Error>> {
+    let endpoint = Reach::Direct.endpoint().bind().await?;
     let mut config = ImageConfig::new(folder).readers(|_| true);
     config.keep_free_bytes = 0;
     let host = ImageHost::open(config, endpoint.clone()).await?;
-    let router = Router::new().add(host.server());
-    let serving = iroh::protocol::Router::builder(endpoint)
-        .accept(ALPN, IrohServer::new(router.clone()))
-        .accept(image::ALPN, host.protocol())
-        .spawn();
-    Ok((
-        host,
-        ImagesClient::new(Channel::new(Memory::new(router))),
-        serving,
-    ))
+    let content = host.protocol();
+    let server = serve(host.server())
+        .endpoint(endpoint)
+        .iroh_with(|router| IrohServer::new(router).beside(image::ALPN, content))
+        .spawn()
+        .await?;
+    // Calls of a server to itself stay in memory.
+    let images = ImagesClient::new(server.connect(server.ticket()).await?);
+    Ok((host, images))
 }
 
 /// Runs in a separate process: shares the image, prints its address, and provides the image until the process is
 /// killed.
 async fn provide(folder: &Path) -> Result<(), Box<dyn Error>> {
     make_image(&folder.join("images"))?;
-    let (host, images, _serving) = node(folder).await?;
+    let (host, images) = node(folder).await?;
     let hash = share(&images).await?;
     let Provider { key, addresses, .. } = host.provider();
     println!("{hash} {key} {}", addresses.join(" "));

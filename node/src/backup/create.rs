@@ -62,8 +62,13 @@ pub async fn create(
         }
     };
     let size_bytes = archive.finish().await?;
+    let machines = if chosen.is_empty() {
+        "no machines".to_owned()
+    } else {
+        format!("the machines of the nodes {chosen:?}")
+    };
     println!(
-        "{} contains the data of the cluster and the machines of the nodes {chosen:?}, in {} MiB",
+        "{} contains the data of the cluster and {machines}, in {} MiB",
         path.display(),
         size_bytes.div_ceil(1 << 20)
     );

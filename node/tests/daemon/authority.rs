@@ -1,13 +1,8 @@
 //! The authority of a cluster signs certificates, and a node renews its own before it expires.
 
-use std::{
-    env, fs,
-    os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
-    process,
-    time::Duration,
-};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 
+use blixard_harness::folder::Folder;
 use blixard_node::{
     authority::{Authority, NODE_VALIDITY},
     certificates::{self, Renewal, Renewed},
@@ -21,24 +16,8 @@ use blixard_rpc::{
     transport::grpc::{ClientTls, GrpcConnector, GrpcServer, ServerTls},
 };
 
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let folder = env::temp_dir().join(format!("blixard-{name}-{}", process::id()));
-        let _ = fs::remove_dir_all(&folder);
-        Self(folder)
-    }
-
-    fn read(&self, file: &str) -> Vec<u8> {
-        fs::read(self.0.join(file)).unwrap()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+fn read(folder: &Folder, file: &str) -> Vec<u8> {
+    fs::read(folder.path().join(file)).unwrap()
 }
 
 #[iroh_service(package = "test.authority")]
@@ -59,8 +38,8 @@ impl Caller for Handler {
 
 /// Calls a server that has the certificate in `server`, with the certificate in `client`.
 async fn call(folder: &Folder, server: &str, client: &str) -> Result<Vec<String>> {
-    let file = |who: &str, name: &str| folder.read(&format!("{who}/{name}.pem"));
-    let authority = folder.read("authority.pem");
+    let file = |who: &str, name: &str| read(&folder, &format!("{who}/{name}.pem"));
+    let authority = read(&folder, "authority.pem");
     let tls = ServerTls::mutual(
         &file(server, "certificate"),
         &file(server, "key"),
@@ -82,8 +61,8 @@ async fn call(folder: &Folder, server: &str, client: &str) -> Result<Vec<String>
 
 fn issue(folder: &Folder, who: &str, valid: Duration) -> String {
     let names = [who.to_owned(), "127.0.0.1".to_owned()];
-    let authority = Authority::open(&folder.0).unwrap();
-    let key = certificates::create(&folder.0.join(who), &names, &authority, valid);
+    let authority = Authority::open(folder.path()).unwrap();
+    let key = certificates::create(&folder.path().join(who), &names, &authority, valid);
     key.unwrap().to_string()
 }
 
@@ -91,8 +70,8 @@ fn issue(folder: &Folder, who: &str, valid: Duration) -> String {
 #[tokio::test]
 async fn new_certificates_work_with_those_of_the_first_release() {
     let folder = Folder::new("authority-mixed");
-    let layout = Layout::create(&folder.0, 1).unwrap();
-    Authority::create(&folder.0, "demo").unwrap();
+    let layout = Layout::create(folder.path(), 1).unwrap();
+    Authority::create(folder.path(), "demo").unwrap();
     let key = issue(&folder, "node-2", NODE_VALIDITY);
     let names = call(&folder, "1", "node-2").await.unwrap();
     assert_eq!(names[0], "node-2");
@@ -105,13 +84,13 @@ async fn new_certificates_work_with_those_of_the_first_release() {
 #[test]
 fn the_authority_refuses_what_it_cannot_sign() {
     let folder = Folder::new("authority-refuses");
-    let missing = Authority::open(&folder.0).unwrap_err().to_string();
+    let missing = Authority::open(folder.path()).unwrap_err().to_string();
     assert!(
         missing.contains("authority.pem") && missing.contains("copy"),
         "{missing}"
     );
-    let authority = Authority::create(&folder.0, "demo").unwrap();
-    let twice = Authority::create(&folder.0, "demo")
+    let authority = Authority::create(folder.path(), "demo").unwrap();
+    let twice = Authority::create(folder.path(), "demo")
         .unwrap_err()
         .to_string();
     assert!(twice.contains("authority already"), "{twice}");
@@ -122,54 +101,54 @@ fn the_authority_refuses_what_it_cannot_sign() {
         assert!(error.contains("ECDSA on P-256"), "{error}");
     }
     let names = ["nöde".to_owned()];
-    let error = certificates::create(&folder.0.join("1"), &names, &authority, NODE_VALIDITY);
+    let error = certificates::create(&folder.path().join("1"), &names, &authority, NODE_VALIDITY);
     assert!(error.unwrap_err().to_string().contains("nöde"));
-    assert!(!folder.0.join("1").exists());
+    assert!(!folder.path().join("1").exists());
 
-    let key = folder.0.join("authority.key");
+    let key = folder.path().join("authority.key");
     let mode = |mode| fs::set_permissions(&key, fs::Permissions::from_mode(mode)).unwrap();
     assert_eq!(
         fs::metadata(&key).unwrap().permissions().mode() & 0o777,
         0o600
     );
     mode(0o644);
-    let public = Authority::open(&folder.0).unwrap_err().to_string();
+    let public = Authority::open(folder.path()).unwrap_err().to_string();
     assert!(public.contains("chmod 600"), "{public}");
     mode(0o600);
     let other = Folder::new("authority-other");
-    Authority::create(&other.0, "demo").unwrap();
-    fs::copy(other.0.join("authority.key"), &key).unwrap();
-    let foreign = Authority::open(&folder.0).unwrap_err().to_string();
+    Authority::create(other.path(), "demo").unwrap();
+    fs::copy(other.path().join("authority.key"), &key).unwrap();
+    let foreign = Authority::open(folder.path()).unwrap_err().to_string();
     assert!(foreign.contains("no certificate for the key"), "{foreign}");
 }
 
 #[tokio::test]
 async fn a_certificate_is_renewed_in_the_last_third_of_its_validity() {
     let folder = Folder::new("authority-renewal");
-    Authority::create(&folder.0, "demo").unwrap();
+    Authority::create(folder.path(), "demo").unwrap();
     let valid = |hours: u64| Duration::from_secs(hours * 60 * 60);
     let renew = |who: &str, authority: &Path| {
-        let file = folder.0.join(who).join("certificate.pem");
+        let file = folder.path().join(who).join("certificate.pem");
         certificates::renew(&file, authority, NODE_VALIDITY)
     };
     // Every certificate is valid for an hour before it was issued. After 2 of 6 hours have passed, 4 remain; after 1 of 1.25, a fifth.
     issue(&folder, "fresh", valid(5));
     issue(&folder, "old", valid(1) / 4);
-    let before = folder.read("fresh/certificate.pem");
+    let before = read(&folder, "fresh/certificate.pem");
     assert!(matches!(
-        renew("fresh", &folder.0),
+        renew("fresh", folder.path()),
         Ok(Renewed::NotDue { .. })
     ));
-    assert_eq!(folder.read("fresh/certificate.pem"), before);
+    assert_eq!(read(&folder, "fresh/certificate.pem"), before);
 
     // A warning in time if the authority is missing or another one.
     let other = Folder::new("authority-renewal-other");
     for says in ["copy the authority", "another authority has issued it"] {
-        let error = renew("old", &other.0).unwrap_err().to_string();
+        let error = renew("old", other.path()).unwrap_err().to_string();
         for says in [says, "expires in 0 hours", "old/certificate.pem"] {
             assert!(error.contains(says), "{error}");
         }
-        let _ = Authority::create(&other.0, "demo");
+        let _ = Authority::create(other.path(), "demo");
     }
 
     // An expired certificate is renewed too. Names and keys remain.
@@ -183,19 +162,19 @@ async fn a_certificate_is_renewed_in_the_last_third_of_its_validity() {
     };
     assert!(status.message().contains("expired"), "{status}");
     let names = call(&folder, "fresh", "old").await.unwrap();
-    let key = folder.read("old/key.pem");
-    assert!(matches!(renew("old", &folder.0), Ok(Renewed::Done { .. })));
+    let key = read(&folder, "old/key.pem");
+    assert!(matches!(renew("old", folder.path()), Ok(Renewed::Done { .. })));
     assert!(matches!(
-        renew("old", &folder.0),
+        renew("old", folder.path()),
         Ok(Renewed::NotDue { .. })
     ));
-    assert_eq!(folder.read("old/key.pem"), key);
+    assert_eq!(read(&folder, "old/key.pem"), key);
     assert_eq!(call(&folder, "fresh", "old").await.unwrap(), names);
-    let own = folder.0.join("expired");
+    let own = folder.path().join("expired");
     let tls = TlsSettings {
         certificate_file: own.join("certificate.pem"),
         key_file: own.join("key.pem"),
-        client_authorities_file: Some(folder.0.join("authority.pem")),
+        client_authorities_file: Some(folder.path().join("authority.pem")),
     };
     let _renewal = Renewal::start(&tls, NODE_VALIDITY);
     call(&folder, "expired", "fresh").await.unwrap();

@@ -1,14 +1,14 @@
 //! Nodes on hosts of their own, whose folders were copied there. Addresses of the loopback interface stand for the hosts.
 
 use std::{
-    env, fs,
+    fs,
     io::{BufRead as _, BufReader},
     net::{TcpListener, UdpSocket},
-    path::PathBuf,
     process::{self, Child, Command, Stdio},
     time::Duration,
 };
 
+use blixard_harness::folder::Folder;
 use blixard_node::{
     init::{Host, Options, create},
     kv::{Kv as _, KvClient},
@@ -21,22 +21,6 @@ use blixard_rpc::{
     runner::Mode,
     transport::grpc::{ClientTls, GrpcConnector},
 };
-
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let folder = env::temp_dir().join(format!("blixard-{name}-{}", process::id()));
-        let _ = fs::remove_dir_all(&folder);
-        Self(folder)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
 
 struct Running(Child);
 
@@ -66,7 +50,7 @@ fn free_port(addresses: &[&str]) -> u16 {
 async fn nodes_run_in_copied_folders_and_explain_wrong_names() {
     let (folder, copies) = (Folder::new("hosts"), Folder::new("hosts-copies"));
     let addresses = ["127.0.0.1", "127.0.0.2"];
-    let mut options = Options::new(&folder.0);
+    let mut options = Options::new(folder.path());
     options.hosts = ["node-1=localhost,127.0.0.1", "node-2=127.0.0.2"]
         .map(|host| host.parse().unwrap())
         .into();
@@ -75,11 +59,10 @@ async fn nodes_run_in_copied_folders_and_explain_wrong_names() {
     let twice = create(&options).unwrap_err().to_string();
     assert!(twice.contains("has a cluster already"), "{twice}");
 
-    fs::create_dir(&copies.0).unwrap();
     let mut nodes = Vec::new();
     for id in 1..=2 {
-        let own = copies.0.join(id.to_string());
-        fs::rename(folder.0.join(format!("node-{id}")), &own).unwrap();
+        let own = copies.path().join(id.to_string());
+        fs::rename(folder.path().join(format!("node-{id}")), &own).unwrap();
         let mut node = Command::new(env!("CARGO_BIN_EXE_node"));
         node.args(["run", "node.toml"]).current_dir(own);
         let mut node = Running(node.stdout(Stdio::piped()).spawn().unwrap());
@@ -89,7 +72,7 @@ async fn nodes_run_in_copied_folders_and_explain_wrong_names() {
         assert!(!line.is_empty(), "node {id} has not started");
         nodes.push(node);
     }
-    let admin = folder.0.join("admin");
+    let admin = folder.path().join("admin");
     status::begin(&admin).await.unwrap();
     let channels = Admin::of(&admin).await.unwrap().channels;
     let store = KvClient::new(channels[&1].clone());
@@ -103,7 +86,7 @@ async fn nodes_run_in_copied_folders_and_explain_wrong_names() {
     let network = Network::new().grpc(GrpcConnector::new().tls(tls));
     let mut config = TransportConfig::new("demo", 3);
     config.mode = Mode::Grpc;
-    config.snapshot.directory = folder.0.join("incoming");
+    config.snapshot.directory = folder.path().join("incoming");
     let transport = Transport::new(config, network.clone()).unwrap();
     let two = &layout.members[1];
     let wrong = format!("https://node-3:{}", options.port).parse().unwrap();
@@ -154,20 +137,20 @@ fn invalid_hosts_are_refused() {
         (["node-1=a", "node-2=b"], 0, "allowed are 1 to 65534"),
         (["node-1=a", "node-2=b"], u16::MAX, "allowed are 1 to 65534"),
     ] {
-        let mut options = Options::new(&folder.0);
+        let mut options = Options::new(folder.path());
         options.hosts = hosts.map(|host| host.parse().unwrap()).into();
         options.port = port;
         let error = create(&options).unwrap_err().to_string();
         assert!(error.contains(says), "{error}");
-        assert!(!folder.0.exists());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
     // Nodes without a known address for iroh.
-    let mut options = Options::new(&folder.0);
+    let mut options = Options::new(folder.path());
     options.hosts = ["node-1=one.example", "node-2=2001:db8::2"]
         .map(|it| it.parse().unwrap())
         .into();
     create(&options).unwrap();
-    let layout = Layout::open(&folder.0.join("admin")).unwrap();
+    let layout = Layout::open(&folder.path().join("admin")).unwrap();
     let urls: Vec<_> = layout.members.iter().map(|it| layout.url(it)).collect();
     assert_eq!(
         urls,

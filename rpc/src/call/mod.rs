@@ -48,5 +48,7 @@ pub use replay::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
 pub use request::{Method, Request};
 pub(crate) use resend::{Policy, send};
 pub use response::Response;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub(crate) use shutdown::GRACE;
 pub(crate) use shutdown::Shutdown;
 pub use standing::Standing;

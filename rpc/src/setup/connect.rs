@@ -197,15 +197,14 @@ impl<T> Connecting<T> {
 
     async fn channel(&self) -> Result<Channel> {
         let Some(other) = &self.other else {
-            let (channel, ready) = self.open(&self.target, true).await?;
+            let (channel, ready) = self.open(&self.target).await?;
             if !self.is_lazy {
                 ready.await?;
             }
             return Ok(channel);
         };
-        // Calls change to the second side at once, and wait there for a restart.
-        let (first, first_ready) = self.open(&self.target, false).await?;
-        let (second, second_ready) = self.open(other, true).await?;
+        let (first, first_ready) = self.open(&self.target).await?;
+        let (second, second_ready) = self.open(other).await?;
         let dual = match (self.target.contains(':'), other.contains(':')) {
             (false, true) => DualChannel::preferring(Prefer::Iroh, first, second),
             (true, false) => DualChannel::preferring(Prefer::Grpc, second, first),
@@ -225,7 +224,7 @@ impl<T> Connecting<T> {
         not(any(feature = "iroh", feature = "grpc")),
         allow(unused_variables, reason = "there is no transport")
     )]
-    async fn open(&self, target: &str, waits: bool) -> Result<(Channel, Ready)> {
+    async fn open(&self, target: &str) -> Result<(Channel, Ready)> {
         let scheme = target
             .split_once("://")
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
@@ -240,11 +239,11 @@ impl<T> Connecting<T> {
             #[cfg(not(feature = "grpc"))]
             Some("unix") => Err(needs_feature("a Unix socket", "grpc")),
             #[cfg(feature = "grpc")]
-            Some(_) => self.over_grpc(target.parse()?, waits),
+            Some(_) => self.over_grpc(target.parse()?),
             #[cfg(feature = "iroh")]
             None if !target.contains(':') => {
                 let peer = target.parse().map_err(|_| malformed(target))?;
-                self.over_iroh(peer, waits).await
+                self.over_iroh(peer).await
             }
             #[cfg(not(feature = "iroh"))]
             None if !target.contains(':') => Err(needs_feature("a ticket or a key", "iroh")),
@@ -253,8 +252,8 @@ impl<T> Connecting<T> {
     }
 
     #[cfg(feature = "iroh")]
-    async fn over_iroh(&self, peer: IrohPeer, waits: bool) -> Result<(Channel, Ready)> {
-        let is_default = waits && self.pool.is_none() && self.liveness.is_none();
+    async fn over_iroh(&self, peer: IrohPeer) -> Result<(Channel, Ready)> {
+        let is_default = self.other.is_none() && self.pool.is_none() && self.liveness.is_none();
         let endpoint = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
             (Some(server), None, Identity::New, _) if server.endpoint.id() == peer.id() => {
                 let memory = Channel::new(server.memory.clone());
@@ -284,11 +283,11 @@ impl<T> Connecting<T> {
         };
         let connector =
             IrohConnector::with_handle(endpoint).liveness(self.liveness.unwrap_or_default());
-        Ok(pooled(&self.new_pool(connector, waits), peer))
+        Ok(pooled(&self.new_pool(connector), peer))
     }
 
     #[cfg(feature = "grpc")]
-    fn over_grpc(&self, peer: GrpcPeer, waits: bool) -> Result<(Channel, Ready)> {
+    fn over_grpc(&self, peer: GrpcPeer) -> Result<(Channel, Ready)> {
         let connector = self.grpc.clone().unwrap_or_default();
         #[cfg(feature = "grpc-tls")]
         let connector = match &self.tls {
@@ -298,14 +297,14 @@ impl<T> Connecting<T> {
             }
             None => connector,
         };
-        Ok(pooled(&self.new_pool(connector, waits), peer))
+        Ok(pooled(&self.new_pool(connector), peer))
     }
 
-    /// Creates a pool. `waits` says whether its calls wait for the restart of a server.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
-    fn new_pool<C: Connect>(&self, connector: C, waits: bool) -> Pool<C> {
+    fn new_pool<C: Connect>(&self, connector: C) -> Pool<C> {
         let config = self.pool.unwrap_or_default();
-        if waits {
+        // A dual channel tries its other side first, and waits for a restart itself.
+        if self.other.is_none() {
             Pool::waiting_for_restarts(connector, config)
         } else {
             Pool::with_config(connector, config)

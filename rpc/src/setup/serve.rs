@@ -21,6 +21,7 @@ use crate::transport::grpc::{self, GrpcServer};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{Endpoint, IrohServer, SecretKey};
 use crate::{
+    call::GRACE,
     dispatch::BoxFuture,
     runner::{Gates, Migration, Mode, Transport},
     server::Router,
@@ -49,7 +50,7 @@ use crate::{
 pub fn serve(services: impl Into<Router>) -> Serve {
     Serve {
         router: services.into(),
-        grace: Duration::from_secs(5),
+        grace: GRACE,
         has_reflection: true,
         has_iroh: cfg!(feature = "iroh"),
         migration: None,

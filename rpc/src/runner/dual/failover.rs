@@ -132,7 +132,7 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         let may_leave = is_first && self.method.descriptor().is_some_and(|it| it.idempotent);
         // Created before the call is sent, so that no notification is missed.
         let given_up = may_leave.then(|| state.given_up[side.index()].notified());
-        let (is_oneway, check) = (request.is_oneway(), request.executions.watch());
+        let check = request.executions.watch();
         let mut waiting = state.counts[side.index()].begin();
         let result = tokio::select! {
             biased;
@@ -142,7 +142,7 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
                 return Err(Status::unavailable("it no longer answers"));
             }
         };
-        if is_sign_of_life(&result, is_oneway) {
+        if is_sign_of_life(&result) {
             waiting.answered();
         }
         if is_first && result.is_ok() && self.route.retries_preferred {
@@ -158,8 +158,11 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
             Some(previous) => self.after_later(previous, status),
         };
         if next.is_none() && self.may_be_restarting(status) {
-            self.route = self.state.route(&self.method).await;
-            (self.attempts, self.was_silent, self.previous) = (0, false, None);
+            let route = self.state.route(&self.method).await;
+            *self = Self {
+                refused_at: self.refused_at,
+                ..Self::new(self.state, route, self.method.clone(), self.restart_time)
+            };
             return Some(RESTART_PAUSE);
         }
         self.next = Some((next?, status.clone()));
@@ -193,9 +196,9 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
 
 /// Returns whether the result proves that the peer is alive. Some statuses may also originate on this side of the connection, and prove
 /// nothing.
-fn is_sign_of_life(result: &Result<Response>, is_oneway: bool) -> bool {
+fn is_sign_of_life(result: &Result<Response>) -> bool {
     match result {
-        Ok(_) => !is_oneway,
+        Ok(_) => true,
         Err(status) => {
             status.was_accepted()
                 && !matches!(

@@ -28,7 +28,7 @@ use super::{
     quotas::{Quotas, Share},
 };
 use crate::{
-    call::{Peer, Shutdown, Standing},
+    call::{GRACE, Peer, Shutdown, Standing},
     link::{self, CloseCode, Limits, Peaks, Services},
     server::Router,
     status::OneLine,
@@ -534,7 +534,7 @@ pub const PLACE_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDSHAKE_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Grace period for calls in flight when iroh's router is shut down.
-pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+pub const SHUTDOWN_GRACE: Duration = GRACE;
 
 /// Handle of a server that runs on an endpoint. Dropping the handle does not stop the server.
 #[derive(Debug)]
