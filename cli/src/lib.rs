@@ -73,8 +73,11 @@ fn start_log(command: &Command) {
     } else {
         "off"
     };
+    let filter = EnvFilter::try_from_env("BLIXARD_LOG").unwrap_or_else(|_| level.into());
+    // iroh logs the password of a proxy there.
+    let secret = "iroh_relay::client::tls=off".parse();
     tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::try_from_env("BLIXARD_LOG").unwrap_or_else(|_| level.into()))
+        .with_env_filter(filter.add_directive(secret.expect("the directive is valid")))
         .with_writer(io::stderr)
         .with_ansi(false)
         .log_internal_errors(false)

@@ -21,6 +21,7 @@ pub mod monitor;
 pub mod node;
 mod program;
 mod quoted;
+mod relays;
 pub mod replica;
 pub mod show;
 pub mod store;

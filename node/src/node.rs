@@ -12,7 +12,7 @@ use blixard_rpc::{
     middleware::Measure,
     observe::Metrics,
     runner::Running,
-    transport::iroh::{Endpoint, IrohServer},
+    transport::iroh::{Endpoint, IrohConnector, IrohServer},
 };
 use blixard_services::{
     auth::{Access, Policy, Role},
@@ -43,6 +43,7 @@ use crate::{
     monitor::{
         Events, Host,
         carried::Carried,
+        distance::Distances,
         metrics::{Reloads, Sources},
         page::Site,
         probes, watch,
@@ -118,7 +119,7 @@ impl Node {
     ///
     /// Returns an error if the file is invalid or a resource cannot be opened.
     pub async fn start(file: &Path) -> Result<Self, Failure> {
-        let (mut config, hosts) = NodeConfig::load_with_hosts(file)?;
+        let (mut config, hosts, network) = NodeConfig::load_all(file)?;
         let loaded = ConfigFile::read(file)?;
         let data = &config.node.data;
         let folder = DataFolder::open(data, &config.raft.cluster, config.node.id);
@@ -133,7 +134,8 @@ impl Node {
         // The endpoint, and the connections to other members.
         let connections = Connections::new();
         let endpoint = if config.needs_iroh() {
-            let builder = config.runner.iroh.builder()?.hooks(connections.clone());
+            let builder = config.runner.iroh.builder_with(&network)?;
+            let builder = builder.hooks(connections.clone());
             let bound = builder.bind().await.map_err(|error| {
                 let address = config
                     .runner
@@ -147,7 +149,8 @@ impl Node {
         } else {
             None
         };
-        let dialler = Dialler::new(&config, endpoint.as_ref())?;
+        let connector = endpoint.clone().map(IrohConnector::new);
+        let dialler = Dialler::over(&config, connector.map(|it| it.network(network.clone())))?;
         let transport = dialler.transport(&config)?;
 
         // The access rules for calls and images.
@@ -200,11 +203,12 @@ impl Node {
         if let Some(machines) = &machines {
             let _ = used.set(machines.clone());
         }
+        let distances = Distances::default();
         let watched = probes::start(
             &config,
             &components,
             &cluster,
-            &transport,
+            (&transport, distances.clone()),
             endpoint.as_ref(),
             machines.as_ref(),
         );
@@ -265,8 +269,9 @@ impl Node {
         let runner = match &endpoint {
             Some(endpoint) => {
                 let contents = images.as_ref().map(ImageHost::protocol);
+                let network = network.clone();
                 let server = move |router| {
-                    let server = IrohServer::new(router);
+                    let server = IrohServer::new(router).network(network);
                     match contents {
                         Some(contents) => server.beside(image::ALPN, contents),
                         None => server,
@@ -300,6 +305,11 @@ impl Node {
             admissions: admissions.clone(),
         };
         tasks.spawn(introducer.run());
+        let members = directory.clone();
+        tasks.spawn(distances.measure(transport.clone(), move |id| members.channel(id).ok()));
+        if let Some(endpoint) = endpoint.clone() {
+            tasks.spawn(async move { network.join_relays(&endpoint).await });
+        }
         tasks.spawn(admissions.follow());
         let (data, id) = (data.clone(), config.node.id);
         tasks.spawn(async move { enter(&data, id, directory).await });

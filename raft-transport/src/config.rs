@@ -60,7 +60,7 @@ pub struct TransportConfig {
     ///
     /// An incoming call from the peer triggers an attempt immediately, but at most once per second, and less often while the attempts fail.
     /// It also closes connections without an acknowledgement for `suspect_after`, because a peer that was killed and has restarted does not
-    /// know them. The connection itself would notice this only after four seconds.
+    /// know them. The connection itself would notice this only after five seconds.
     pub redial: Backoff,
     /// Settings for snapshots.
     pub snapshot: SnapshotConfig,

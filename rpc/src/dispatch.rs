@@ -141,7 +141,7 @@ pub trait Connect: Send + Sync + 'static {
     /// Returns `UNAVAILABLE` with the reason, or `DEADLINE_EXCEEDED` if the network does not answer.
     fn connect(&self, peer: &Self::Peer) -> impl Future<Output = Result<Self::Connection>> + Send;
 
-    /// Resolves with the reason when the connection accepts no new calls. Calls in flight may continue.
+    /// Resolves with the reason when new calls should use another connection. Calls in flight may continue.
     fn closed(connection: &Self::Connection) -> impl Future<Output = crate::Status> + Send;
 
     /// Looks up the addresses of a peer that is given by name, and returns each address as a separate peer. A pool connects to all of them
@@ -153,6 +153,21 @@ pub trait Connect: Send + Sync + 'static {
         None
     }
 }
+
+/// Source of a status of [`Connect::closed`]: the peer is silent, but may return. New calls wait for
+/// another connection until this time, as they would wait on a TCP connection.
+#[derive(Debug)]
+pub(crate) struct Silent {
+    pub(crate) until: tokio::time::Instant,
+}
+
+impl fmt::Display for Silent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it is down, paused or unreachable")
+    }
+}
+
+impl std::error::Error for Silent {}
 
 /// A type-erased [`Dispatch`] that is cheap to clone: the default channel of generated clients.
 #[derive(Clone)]

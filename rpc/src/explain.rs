@@ -32,3 +32,15 @@ pub(crate) fn not_bound(address: std::net::SocketAddr, error: &std::io::Error) -
         _ => format!("{address}: {error}"),
     }
 }
+
+/// Warns of a setting or a fault that the operator should correct. Programs without a log also show the warning.
+#[cfg(feature = "iroh")]
+pub(crate) fn warn(reason: &str) {
+    use std::io::Write as _;
+
+    if tracing::enabled!(tracing::Level::WARN) {
+        tracing::warn!("{reason}");
+    } else {
+        let _ = writeln!(std::io::stderr(), "warning: {reason}");
+    }
+}

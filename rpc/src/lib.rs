@@ -139,6 +139,8 @@ mod explain;
 mod key_file;
 mod padded;
 mod places;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+mod proxy;
 #[cfg_attr(
     not(all(feature = "iroh", feature = "grpc")),
     allow(dead_code, reason = "each transport uses a part")
@@ -179,3 +181,5 @@ pub use setup::serve;
 pub use setup::{ConnectClient, connect};
 pub use status::{Result, Status};
 pub use transport::Memory;
+#[cfg(feature = "iroh")]
+pub use transport::iroh::NetworkConfig;

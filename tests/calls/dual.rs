@@ -76,8 +76,14 @@ async fn dual(prefer: Prefer, iroh: IrohPeer, grpc: SocketAddr) -> Dual {
 
 async fn dual_with(config: DualConfig, prefer: Prefer, iroh: IrohPeer, grpc: SocketAddr) -> Dual {
     let strategy = MigrationStrategy::new(Carry::Both(prefer));
+    // By default, calls that cannot move would wait for the end of an outage.
+    let connector =
+        IrohConnector::new(endpoint().await).liveness(blixard_rpc::link::LivenessConfig {
+            timeout: Duration::from_secs(3),
+            ..Default::default()
+        });
     DualChannel::with_config(
-        Pool::with_config(IrohConnector::new(endpoint().await), POOL).channel(iroh),
+        Pool::with_config(connector, POOL).channel(iroh),
         Pool::with_config(GrpcConnector::new(), POOL).channel(grpc.into()),
         config,
         Migration::new(strategy),

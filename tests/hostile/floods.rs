@@ -205,7 +205,7 @@ async fn calls_over_the_limit_are_refused() {
     for id in 1..=500 {
         calls.extend(lane_request(id, "Park", &[]));
     }
-    let (_send, mut recv) = raw.open(&calls).await;
+    let (send, mut recv) = raw.open(&calls).await;
     for _ in 0..100 {
         let Reply::Status(code, text) = soon(read_reply(&mut recv)).await else {
             panic!("a call was answered");
@@ -218,7 +218,8 @@ async fn calls_over_the_limit_are_refused() {
     }
     assert!(seen.running() <= 100, "{}", seen.running());
     check_valid_call(&honest).await;
-    drop(raw);
+    // The streams keep the socket open, and the client would look paused.
+    drop((send, recv, raw));
     until("the handlers are cancelled", || seen.running() == 0).await;
 }
 

@@ -353,11 +353,14 @@ impl Drop for ServerProcess {
 
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_server_is_noticed() {
-    use blixard_rpc::Connect;
+async fn a_frozen_server_is_noticed_after_the_configured_time() {
+    use blixard_rpc::{Connect, link::LivenessConfig};
 
     let (other, peer) = ServerProcess::server();
-    let connector = IrohConnector::new(endpoint().await);
+    let connector = IrohConnector::new(endpoint().await).liveness(LivenessConfig {
+        timeout: Duration::from_secs(3),
+        ..LivenessConfig::default()
+    });
     let client = TalkClient::new(soon(connector.connect(&peer)).await.unwrap());
     client.echo(Bytes::new()).await.unwrap();
     other.freeze();
@@ -370,9 +373,13 @@ async fn a_frozen_server_is_noticed() {
         before.elapsed()
     );
     assert!(
-        ["has not answered a ping", "the connection was lost"]
-            .iter()
-            .any(|why| status.message().contains(why)),
+        [
+            "has not answered a ping",
+            "no data has arrived",
+            "the connection was lost"
+        ]
+        .iter()
+        .any(|why| status.message().contains(why)),
         "{status}"
     );
 }

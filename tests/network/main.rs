@@ -1,13 +1,16 @@
-//! Tests of calls over iroh when the network changes, a server drains, limits are reached or many clients connect at once.
+//! Tests of calls over iroh behind NAT, or when the network fails or changes, a server drains, limits are reached or many clients connect at once.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod cancellations;
+mod clusters;
 mod crowd;
 mod direct_calls;
 mod drain;
 mod limits;
-mod namespaces;
 mod network_changes;
+mod outages;
+mod programs;
+mod relays;
 mod service;
 mod unread_streams;

@@ -1,54 +1,84 @@
-//! A client or a server as a process. The tests in `network_changes.rs` run it in network namespaces, and change these networks.
+//! A client or a server as a process, which the tests run in the lab. It uses the files of a relay if the current folder has them.
 
-use std::{env, error::Error, time::Duration};
+use std::{
+    env,
+    error::Error,
+    fs,
+    time::{Duration, Instant},
+};
 
 use blixard_rpc::{
-    Channel, Result, Status, Streaming,
-    transport::iroh::{IrohConnector, IrohPeer, IrohServer, SecretKey, bind, presets},
+    Channel, NetworkConfig, Reach, Result, Status, Streaming, connect, serve,
+    transport::iroh::parse_relay,
 };
 use bytes::Bytes;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use tracing_subscriber::EnvFilter;
 
 mod service;
 
 use service::{Handler, Lasting as _, LastingClient};
 
+const USAGE: &str =
+    "usage: roamer serve KEY-FILE [RELAY..] | last TICKET MILLIS | hang TICKET | watch TICKET";
+
+/// Interval between the messages of a stream, and between small calls, in milliseconds.
+const STEP: u64 = 50;
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "blixard_rpc=warn".into());
+    tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr)
+        .init();
     let arguments: Vec<String> = env::args().skip(1).collect();
-    let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
+    let mut network = NetworkConfig::new();
+    if let Ok(token) = fs::read_to_string("relay-token") {
+        network = network
+            .relay_token(&token)?
+            .relay_ca(&fs::read("relay-ca.pem")?)?;
+    }
     let dial = async |ticket: &str| -> Result<_> {
-        let peer: IrohPeer = ticket.parse()?;
-        let connection = IrohConnector::new(endpoint.clone()).dial(peer).await?;
-        let client = LastingClient::new(Channel::new(connection));
+        let client = LastingClient::new(connect(ticket).network(network.clone()).await?);
         client.echo(Bytes::new(), 0).await?;
         Ok(client)
     };
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["serve"] => {
-            let server = IrohServer::new(Handler::router()).spawn(endpoint);
-            println!("{}", server.peer().ticket());
+        ["serve", key_file, ref relays @ ..] => {
+            let relays = relays.iter().copied().map(parse_relay);
+            let network = network.reach(Reach::Relays(relays.collect::<Result<_>>()?));
+            let server = serve(Handler::router()).key_file(key_file).network(network);
+            let server = server.spawn().await?;
+            println!("{}", server.ticket());
             std::future::pending().await
         }
-        ["last", ticket, millis] => {
-            last(&dial(ticket).await?, millis.parse()?).await?;
-            endpoint.close().await;
-            Ok(())
-        }
+        ["last", ticket, millis] => Ok(last(&dial(ticket).await?, millis.parse()?).await?),
         ["hang", ticket] => {
             let ended = dial(ticket).await?.hang().await;
             println!("{ended:?}");
             Ok(())
         }
-        _ => {
-            Err("usage: roamer serve | roamer last <TICKET> <MILLIS> | roamer hang <TICKET>".into())
+        ["watch", ticket] => {
+            let (client, mut was_up) = (dial(ticket).await?, false);
+            loop {
+                let answer = timeout(Duration::from_secs(1), client.echo(Bytes::new(), 0)).await;
+                if matches!(answer, Ok(Ok(_))) != was_up {
+                    was_up = !was_up;
+                    println!("{}", if was_up { "up" } else { "down" });
+                }
+                // The connection is alternately busy and idle.
+                sleep(Duration::from_secs(1)).await;
+            }
         }
+        _ => Err(USAGE.into()),
     }
 }
 
-/// Makes calls of every shape that take `millis` milliseconds. Prints a line once all calls are in flight, and a line when they have ended.
+/// Makes calls of every shape that take `millis` milliseconds. Prints a line once all calls are in flight, a line when they have ended,
+/// and the longest pause of the download in milliseconds.
 async fn last(client: &LastingClient<Channel>, millis: u64) -> Result<()> {
-    const STEP: u64 = 50;
     let steps = u32::try_from(millis / STEP).expect("a test is short");
     let small = async {
         let data = Bytes::from_static(b"small");
@@ -61,9 +91,13 @@ async fn last(client: &LastingClient<Channel>, millis: u64) -> Result<()> {
         Ok::<_, Status>(())
     };
     let download = async {
-        let numbers = client.count(steps, STEP).await?.collect().await?;
-        assert!(numbers.into_iter().eq(1..=steps), "a number was lost");
-        Ok::<_, Status>(())
+        let (mut numbers, mut longest) = (client.count(steps, STEP).await?, Duration::ZERO);
+        for expected in 1..=steps {
+            let began = Instant::now();
+            assert_eq!(numbers.next().await.transpose()?, Some(expected));
+            longest = longest.max(began.elapsed());
+        }
+        Ok(longest)
     };
     let upload = async {
         let (sender, numbers) = Streaming::channel(1);
@@ -79,13 +113,17 @@ async fn last(client: &LastingClient<Channel>, millis: u64) -> Result<()> {
         assert_eq!(sum?, steps);
         Ok::<_, Status>(())
     };
-    let report_start = async {
+    let repeated = async {
         // The other calls were sent before this call, so they are in flight once this call is answered.
         client.echo(Bytes::new(), 100).await?;
         println!("calling");
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_millis(millis) {
+            client.echo(Bytes::new(), STEP).await?;
+        }
         Ok::<_, Status>(())
     };
-    tokio::try_join!(small, large, download, upload, report_start)?;
-    println!("over");
+    let (longest, ..) = tokio::try_join!(download, small, large, upload, repeated)?;
+    println!("over\n{}", longest.as_millis());
     Ok(())
 }

@@ -19,6 +19,8 @@ pub(crate) trait Lasting {
     async fn pour(&self, bytes: u32) -> Result<Streaming<Bytes>>;
     /// Reads one number and fails.
     async fn reject(&self, numbers: Streaming<u32>) -> Result<u32>;
+    /// Reads nothing, and never ends.
+    async fn ignore(&self, chunks: Streaming<Bytes>) -> Result<()>;
     /// Never ends by itself. Prints a line when it starts, and a line when it is dropped.
     async fn hang(&self) -> Result<()>;
 }
@@ -82,6 +84,10 @@ impl Lasting for Handler {
     async fn reject(&self, mut numbers: Streaming<u32>) -> Result<u32> {
         let _ = numbers.next().await;
         Err(blixard_rpc::Status::invalid_argument("no such numbers"))
+    }
+
+    async fn ignore(&self, _chunks: Streaming<Bytes>) -> Result<()> {
+        std::future::pending().await
     }
 
     async fn hang(&self) -> Result<()> {

@@ -1,9 +1,17 @@
-//! Response streams that the client does not read, next to calls whose responses it reads.
+//! Streams that nobody reads, next to other calls on their connection.
 
-use std::{env, time::Duration};
+use std::{
+    env,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
+    Reach, Streaming,
     link::Limits,
     transport::iroh::{AcceptConfig, IrohConnection, IrohServer},
 };
@@ -93,4 +101,33 @@ async fn streams_at_the_call_limit_leave_room_for_small_calls() {
         soon(soon(next).await.unwrap().collect()).await.unwrap(),
         [1]
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_uploads_leave_room_on_a_far_connection() {
+    let server = blixard_rpc::serve(Handler::router()).bind("127.0.0.1:0");
+    let server = server.spawn().await.unwrap();
+    // A client with a relay is far, also if the relay is down.
+    let relays = vec!["http://127.0.0.1:1".parse().unwrap()];
+    let channel = blixard_rpc::connect(server.ticket()).reach(Reach::Relays(relays));
+    let client = LastingClient::new(channel.await.unwrap());
+    let (sent, mut uploads) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+    for _ in 0..12 {
+        let (client, sent) = (client.clone(), Arc::clone(&sent));
+        let chunks = std::iter::repeat_with(move || {
+            sent.fetch_add(1, Ordering::Relaxed);
+            Bytes::from(vec![7; 1 << 16])
+        });
+        uploads.spawn(async move { client.ignore(Streaming::from_iter(chunks)).await });
+    }
+    let mut before = usize::MAX;
+    while sent.load(Ordering::Relaxed) != before {
+        before = sent.load(Ordering::Relaxed);
+        sleep(Duration::from_secs(2)).await;
+    }
+    // 64 chunks fill the window of a far stream.
+    assert!(before >= 12 * 60, "{before}");
+    soon(client.echo(Bytes::from(vec![7; 1 << 20]), 0))
+        .await
+        .unwrap();
 }

@@ -1,9 +1,10 @@
-//! Harness that the benchmarks share: options, statistics, charts and a simulated link.
+//! Harness that the benchmarks share: options, statistics, charts and the network lab.
 
 pub mod chart;
 mod options;
 mod statistics;
-pub mod tun_link;
+
+pub use blixard_harness::lab;
 
 pub use self::{
     options::Options,

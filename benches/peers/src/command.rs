@@ -6,7 +6,7 @@ use crate::{
     Counter, Outcome,
     all::{self, Plan},
     compare::{self, Candidate},
-    growth, link,
+    far, growth, link,
     one::{Entry, STACKS, one},
     pipe, plot, relay,
     report::Report,
@@ -25,6 +25,8 @@ peers compare WORK [PROGRAM:]STACK.. [--rounds N] [--workers N]
     compares two or more stacks in turns of 80 ms, which is more exact than `all`. PROGRAM is the path of another build of peers
 peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
+peers far [--only LINK] [--list] [--stacks STACK,..] [--seconds N] [--rounds N]
+    measures one upload at 100 Mbit/s, and small calls beside it, on links with distance and loss
 peers growth
     measures how the costs of nested messages and of routers grow
 peers table FILE
@@ -43,8 +45,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
     let command = args.next().unwrap_or("help");
     match command {
         "all" => all::all(&plan(args)?),
-        // Internal command, which `link` runs in a network namespace.
-        "carry" => link::carry(&args.collect::<Vec<_>>()),
+        "far" => far::run(&args.collect::<Vec<_>>()),
         // Internal command, which `apart` runs.
         "serve" => find(STACKS, args.next().ok_or(USAGE)?, |it| it.name)?
             .serve
@@ -83,7 +84,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
         stack => {
             let stack = find(STACKS, stack, |it: &Entry| it.name)?;
             let work = find(WORKS, args.next().ok_or(USAGE)?, |it: &Work| it.name)?;
-            let (mut time, mut workers, mut carried) = (TIME, WORKERS, false);
+            let (mut time, mut workers) = (TIME, WORKERS);
             let mut in_turns = false;
             let all: Vec<&str> = args.collect();
             let mut args = all.iter().copied();
@@ -91,7 +92,6 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
                 match arg {
                     "--time" => time = milliseconds(args.next())?,
                     "--workers" => workers = number(arg, args.next())?,
-                    link::CARRIED => carried = true,
                     compare::IN_TURNS => in_turns = true,
                     unknown => return Err(format!("unknown argument {unknown}\n{USAGE}").into()),
                 }
@@ -99,7 +99,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             if in_turns {
                 return compare::take_turns(stack, work, workers);
             }
-            if work.link && !carried {
+            if work.link && !link::open()? {
                 return link::run(&[&[stack.name, work.name], &all[..]].concat());
             }
             let sample = one(stack, work, time, workers, counter)?;

@@ -8,6 +8,7 @@ mod apart;
 mod command;
 mod compare;
 mod data;
+mod far;
 mod growth;
 mod link;
 mod net;

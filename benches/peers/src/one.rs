@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use crate::{
-    Counter, Outcome, apart, link,
+    Counter, Outcome, apart,
     net::Net,
     sample::{Sample, peak_bytes},
     stack::Stack,
@@ -228,7 +228,6 @@ pub(crate) fn one(
                 peak_bytes: Some(peak_bytes()?),
                 // On the simulated link, the process that forwards the packets would count as a disturbance.
                 others: sample.others.filter(|_| !work.link),
-                tcp: work.link.then(link::tcp).transpose()?,
                 ..sample
             }
         }

@@ -34,9 +34,6 @@ pub(crate) struct Sample {
     /// Number of processors that other processes used on average.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub others: Option<f64>,
-    /// Congestion control of TCP, where it matters.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tcp: Option<String>,
     /// Peak memory of the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peak_bytes: Option<f64>,

@@ -2,9 +2,15 @@
 //!
 //! Each stack implements the calls as its own documentation recommends, independently of the measurement.
 
-use std::{future::Future, time::Duration};
+use std::{
+    error::Error,
+    future::{Future, ready},
+    time::Duration,
+};
 
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use tokio::time::Sleep;
 
 use crate::{Outcome, net::Net};
 
@@ -61,12 +67,27 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
         async { Err(NO_STREAMS.into()) }
     }
 
+    /// Writes a stream of chunks for `time`. Returns the number of bytes that the server has confirmed by then.
+    fn pour(&self, time: Duration) -> impl Future<Output = Outcome<u64>> + Send {
+        let _ = time;
+        async { Err(NO_STREAMS.into()) }
+    }
+
     /// Exchanges items on one call until `time` has passed. Sends each item after the response to the previous one. Returns the duration of
     /// each exchange.
     fn ping_pong(&self, time: Duration) -> impl Future<Output = Outcome<Vec<Duration>>> + Send {
         let _ = time;
         async { Err(NO_STREAMS.into()) }
     }
+}
+
+/// Adds the numbers that arrive before `end`.
+pub(crate) async fn sum_until<E: Error + Send + Sync + 'static>(
+    numbers: impl Stream<Item = Result<u64, E>>,
+    end: Sleep,
+) -> Outcome<u64> {
+    let numbers = numbers.take_until(end);
+    Ok(numbers.try_fold(0, |sum, it| ready(Ok(sum + it))).await?)
 }
 
 /// Error of stacks without streams.

@@ -29,12 +29,9 @@ pub(crate) fn tables(report: &Report) -> String {
 }
 
 fn table(did: &Did<'_>, out: &mut String) {
-    let samples = did.stacks.iter().flat_map(|it| &it.samples);
-    let tcp = samples.filter_map(|(_, it)| it.tcp.as_ref()).next();
-    let tcp = tcp.map_or_else(String::new, |it| format!(" (TCP has {it})"));
     let _ = writeln!(
         out,
-        "\n{}: {}{tcp}\n  {:<18}{:>12}{:>8}{:>9}{:>10}{:>10}{:>8}{:>10}  {} beside it: rate, CPU",
+        "\n{}: {}\n  {:<18}{:>12}{:>8}{:>9}{:>10}{:>10}{:>8}{:>10}  {} beside it: rate, CPU",
         did.work,
         did.about,
         "",

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     crypto::ring,
@@ -14,7 +15,11 @@ use crate::Outcome;
 /// Host name in the certificate.
 pub(crate) const NAME: &str = "localhost";
 
+/// Environment variable that passes the secrets to another process, as JSON.
+pub(crate) const VARIABLE: &str = "PEERS_SECRETS";
+
 /// Self-signed certificate and its key, in PEM format.
+#[derive(Deserialize, Serialize)]
 pub(crate) struct Secrets {
     pub certificate: String,
     pub key: String,
@@ -26,6 +31,10 @@ impl Secrets {
         static SHARED: OnceLock<Secrets> = OnceLock::new();
         if let Some(secrets) = SHARED.get() {
             return Ok(secrets);
+        }
+        if let Ok(passed) = std::env::var(VARIABLE) {
+            let secrets = serde_json::from_str(&passed)?;
+            return Ok(SHARED.get_or_init(|| secrets));
         }
         let signed = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
         Ok(SHARED.get_or_init(|| Self {

@@ -9,7 +9,7 @@ use clap::Subcommand;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use serde_json::json;
 
-use super::nodes::{Nodes, of_node, promptly};
+use super::nodes::{Nodes, of_node};
 use crate::{
     error::{Error, Result},
     text,
@@ -108,7 +108,9 @@ async fn any_member(nodes: &Nodes) -> Result<u64> {
     let ask = async |id| {
         (
             id,
-            promptly(NodeStatusClient::new(nodes.channel(id)).cluster()).await,
+            nodes
+                .promptly(NodeStatusClient::new(nodes.channel(id)).cluster())
+                .await,
         )
     };
     let mut answers: FuturesUnordered<_> = nodes.selected().map(ask).collect();

@@ -80,6 +80,7 @@ impl NodeArgs {
         let nodes = Nodes {
             channels: admin.channels.clone(),
             only: self.node,
+            patience: PATIENCE + 2 * admin.distance().await,
             output,
         };
         if let Some(id) = self.node.filter(|id| !nodes.channels.contains_key(id)) {
@@ -98,7 +99,8 @@ impl NodeArgs {
 async fn with_current_members(folder: &Path) -> Result<Admin, Failure> {
     let admin = Admin::preferring(Prefer::Grpc, folder).await?;
     let list = async { admin.cluster().await.ok()?.list().await.ok() };
-    let list = timeout(MEMBERS_PATIENCE, list).await.ok().flatten();
+    let patience = MEMBERS_PATIENCE + 3 * admin.distance().await;
+    let list = timeout(patience, list).await.ok().flatten();
     let Some(list) = list else {
         return Ok(admin);
     };
@@ -127,6 +129,7 @@ async fn with_current_members(folder: &Path) -> Result<Admin, Failure> {
 pub(crate) struct Nodes {
     channels: BTreeMap<u64, Channel>,
     only: Option<u64>,
+    patience: Duration,
     pub(super) output: Output,
 }
 
@@ -148,8 +151,23 @@ impl Nodes {
         Self {
             channels: self.channels.clone(),
             only: None,
+            patience: self.patience,
             output: self.output,
         }
+    }
+
+    /// Limits the time of a call that a node answers at once.
+    pub(super) async fn promptly<T>(
+        &self,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let silent = |_| {
+            let seconds = self.patience.as_secs();
+            Status::unavailable(format!(
+                "no answer within {seconds}s; check that the node runs"
+            ))
+        };
+        timeout(self.patience, call).await.map_err(silent)?
     }
 
     /// Asks the selected nodes at the same time. Nodes without the service or the requested item are left out. Other failures are warnings,
@@ -160,7 +178,7 @@ impl Nodes {
     ) -> Result<Answers<T>> {
         let asked = self
             .selected()
-            .map(async |id| (id, promptly(ask(self.channel(id))).await));
+            .map(async |id| (id, self.promptly(ask(self.channel(id))).await));
         let (mut found, mut errors) = (Vec::new(), Vec::new());
         for (id, answer) in join_all(asked).await {
             match answer {
@@ -218,18 +236,6 @@ impl<T> Answers<T> {
             .into(),
         })
     }
-}
-
-/// Limits the time of a call that a node answers at once.
-pub(super) async fn promptly<T>(
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    let silent = |_| {
-        Status::unavailable(format!(
-            "no answer within {PATIENCE:?}; check that the node runs"
-        ))
-    };
-    timeout(PATIENCE, call).await.map_err(silent)?
 }
 
 pub(super) fn of_node(id: u64, status: Status) -> Error {

@@ -39,7 +39,7 @@ pub(crate) struct Expose {
     /// Be reachable behind NAT, through the public relays and the address lookup of n0
     #[arg(long, conflicts_with = "relay")]
     internet: bool,
-    /// Be reachable through this iroh relay
+    /// Be reachable through this iroh relay; repeat the option for spare relays
     #[arg(long, value_name = "URL", value_parser = parse_relay)]
     relay: Vec<RelayUrl>,
     /// UDP address, such as 0.0.0.0:4919 [default: all addresses; with --key-file, always the same port]
@@ -63,7 +63,8 @@ impl Expose {
         let router = Router::new()
             .fallback(upstream::logged(remote.channel()))
             .layer(Admit(Arc::new(callers)));
-        let mut server = serve(router).reach(self.reach());
+        let network = self.target.network(&credentials)?.reach(self.reach());
+        let mut server = serve(router).network(network);
         if let Some(path) = &credentials.key_file {
             server = server.key_file(path);
         }

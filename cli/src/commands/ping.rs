@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    Code, Dispatch as _,
+    Code, Dispatch as _, Status,
     call::{Body, Request},
     transport::iroh::IrohConnection,
 };
 use bytes::Bytes;
 use clap::{Args, value_parser};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::health::CHECK;
 use crate::{
@@ -119,9 +119,15 @@ impl Ping {
             Transport::Iroh {
                 channel, connector, ..
             } => {
+                // The connection itself would wait for the end of an outage.
+                let ping = async |connection: &IrohConnection| {
+                    let limit = self.target.step_timeout();
+                    let silent = |_| Status::unavailable(format!("no answer within {limit:?}"));
+                    timeout(limit, connection.ping()).await.map_err(silent)?
+                };
                 // Servers close the connections of unknown keys after a short time. That is not a lost round trip.
                 if let Some(open) = kept.take() {
-                    match open.ping().await {
+                    match ping(&open).await {
                         Ok(time) => return Ok((time, path_of(kept.insert(open)))),
                         Err(status) if open.close_status().is_none() => return Err(status.into()),
                         Err(_) => {}
@@ -129,7 +135,7 @@ impl Ping {
                 }
                 let connection = connector.dial(channel.peer().clone()).await?;
                 connection.hello().await?;
-                Ok((connection.ping().await?, path_of(kept.insert(connection))))
+                Ok((ping(&connection).await?, path_of(kept.insert(connection))))
             }
             Transport::Grpc(channel) => {
                 remote.ready().await?;
@@ -137,7 +143,7 @@ impl Ping {
                     Request::by_path(CHECK, Body::one(Bytes::new())),
                     Instant::now(),
                 );
-                request.deadline = Some(sent + self.target.connect_timeout);
+                request.deadline = Some(sent + self.target.step_timeout());
                 match remote.channel().dispatch(request).await {
                     Err(status)
                         if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) =>

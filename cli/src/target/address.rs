@@ -2,7 +2,7 @@
 
 use blixard_rpc::transport::{
     grpc::GrpcPeer,
-    iroh::{EndpointId, IrohPeer, RelayUrl},
+    iroh::{self, EndpointId, IrohPeer, RelayUrl},
 };
 
 use crate::{
@@ -19,7 +19,7 @@ pub(crate) enum Address {
 impl Address {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let text = pasted(text);
-        if text.contains("://") || text.starts_with("unix:") {
+        if text.contains("://") || text.starts_with("unix:") || text.starts_with("dns:") {
             return text.parse().map(Self::Grpc).map_err(Error::rejected);
         }
         // Mail and chat programs break long lines.
@@ -52,16 +52,8 @@ pub(crate) fn parse_key(text: &str) -> Result<EndpointId, &'static str> {
         .map_err(|_| NOT_A_KEY)
 }
 
-pub(crate) fn parse_relay(text: &str) -> Result<RelayUrl, &'static str> {
-    let url = pasted(text)
-        .parse()
-        .ok()
-        .filter(|url: &RelayUrl| ["http", "https"].contains(&url.scheme()));
-    let url = url.ok_or("expected a URL such as https://relay.example.org")?;
-    if !matches!(url.path(), "/" | "/relay") || url.fragment().is_some() {
-        return Err("iroh connects to /relay on the host, and would ignore this path or fragment");
-    }
-    Ok(url)
+pub(crate) fn parse_relay(text: &str) -> Result<RelayUrl, String> {
+    iroh::parse_relay(pasted(text)).map_err(|status| status.message().to_owned())
 }
 
 const NOT_A_KEY: &str =

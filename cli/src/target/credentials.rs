@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use blixard_rpc::{
+    NetworkConfig,
     setup::load_or_create_key,
     transport::{grpc::ClientTls, iroh::SecretKey},
 };
@@ -36,16 +37,24 @@ pub(crate) struct Credentials {
     /// Name that the server's certificate must have [default: the host of the address]
     #[arg(long, value_name = "NAME", help_heading = "Connection")]
     pub(super) servername: Option<String>,
+    /// Authority of the relays, as PEM, in addition to those of the system
+    #[arg(long, value_name = "FILE", help_heading = "Connection")]
+    relay_ca: Option<PathBuf>,
+    /// File with the token that the relays require
+    #[arg(long, value_name = "FILE", help_heading = "Connection")]
+    relay_token_file: Option<PathBuf>,
 }
 
 impl Credentials {
     /// Returns the settings that name files, with their keys in `targets.toml`.
-    pub(super) const fn files(&mut self) -> [(&'static str, &mut Option<PathBuf>); 4] {
+    pub(super) const fn files(&mut self) -> [(&'static str, &mut Option<PathBuf>); 6] {
         [
             ("key_file", &mut self.key_file),
             ("cacert", &mut self.cacert),
             ("cert", &mut self.cert),
             ("cert_key", &mut self.cert_key),
+            ("relay_ca", &mut self.relay_ca),
+            ("relay_token_file", &mut self.relay_token_file),
         ]
     }
 
@@ -61,6 +70,8 @@ impl Credentials {
             },
             cert: self.cert.or(saved.cert),
             servername: self.servername.or(saved.servername),
+            relay_ca: self.relay_ca.or(saved.relay_ca),
+            relay_token_file: self.relay_token_file.or(saved.relay_token_file),
         }
     }
 
@@ -75,6 +86,21 @@ impl Credentials {
 
     pub(super) const fn has_tls(&self) -> bool {
         self.cacert.is_some() || self.cert.is_some() || self.servername.is_some()
+    }
+
+    /// Returns the settings with which relays are used.
+    pub(super) fn network(&self) -> Result<NetworkConfig> {
+        let read = |path| text::read_file(path).map_err(|error| Error::file("read", path, error));
+        let mut network = NetworkConfig::new();
+        if let Some(path) = &self.relay_ca {
+            let added = network.relay_ca(read(path)?.as_bytes());
+            network = added.map_err(|status| Error::file("use", path, status.message()))?;
+        }
+        if let Some(path) = &self.relay_token_file {
+            let added = network.relay_token(&read(path)?);
+            network = added.map_err(|status| Error::file("use", path, status.message()))?;
+        }
+        Ok(network)
     }
 
     pub(super) fn tls(&self) -> Result<ClientTls> {

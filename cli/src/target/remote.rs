@@ -3,10 +3,13 @@
 use std::{path::PathBuf, time::Duration};
 
 use blixard_rpc::{
-    Channel, Code, Connect, Pool, PoolConfig, PooledChannel, Reach, Relay,
+    Channel, Code, Connect, NetworkConfig, Pool, PoolConfig, PooledChannel, Reach, Relay,
     transport::{
         grpc::{GrpcConnector, KeepAlive},
-        iroh::{Endpoint, IrohConnection, IrohConnector, SecretKey},
+        iroh::{
+            CONNECT_TIMEOUT, Congestion, Endpoint, IrohConnection, IrohConnector, LivenessConfig,
+            SecretKey,
+        },
     },
 };
 use clap::Args;
@@ -30,15 +33,42 @@ pub(crate) struct TargetArgs {
     pub(crate) target: Option<String>,
     #[command(flatten)]
     credentials: Credentials,
-    /// Time limit for connecting
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration::parse, help_heading = "Connection")]
-    pub(crate) connect_timeout: Duration,
+    /// Time limit for connecting [default: 5s, and more if a relay is far away]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
+    connect_timeout: Option<Duration>,
+    /// Time after which the connection to a silent peer is closed, over iroh [default: 75s]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
+    max_silence: Option<Duration>,
+    /// Interval of the pings while calls wait, over iroh [default: 1s]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
+    ping_interval: Option<Duration>,
+    /// Congestion control over iroh: auto, cubic, bbr or bbr3
+    #[arg(long, value_name = "NAME", default_value = "auto", value_parser = congestion, help_heading = "Connection")]
+    congestion: Congestion,
     /// Read host:port as http://host:port, as grpcurl does
     #[arg(long, help_heading = "Connection")]
     plaintext: bool,
 }
 
 impl TargetArgs {
+    /// Returns the time limit for one step of connecting.
+    pub(crate) fn step_timeout(&self) -> Duration {
+        self.connect_timeout.unwrap_or(CONNECT_TIMEOUT)
+    }
+
+    /// Returns the settings of iroh, except for the relays.
+    pub(crate) fn network(&self, credentials: &Credentials) -> Result<NetworkConfig> {
+        let network = credentials.network()?.congestion(self.congestion);
+        let or = LivenessConfig::default();
+        Ok(match (self.ping_interval, self.max_silence) {
+            (None, None) => network,
+            (interval, timeout) => network.liveness(LivenessConfig {
+                interval: interval.unwrap_or(or.interval),
+                timeout: timeout.unwrap_or(or.timeout),
+            }),
+        })
+    }
+
     /// Returns the address, and the credentials of the arguments and of the saved target.
     pub(crate) fn resolve(&self) -> Result<(Address, Credentials)> {
         let Saved {
@@ -49,16 +79,23 @@ impl TargetArgs {
             && target.contains(':')
             && !target.contains("://")
             && !target.starts_with("unix:")
+            && !target.starts_with("dns:")
         {
             target.insert_str(0, "http://");
         }
-        let (address, credentials) = (
+        let (mut address, credentials) = (
             Address::parse(&target)?,
             self.credentials.clone().or(credentials),
         );
+        if let Address::Grpc(peer) = &mut address
+            && target.starts_with("dns:")
+            && (self.plaintext || credentials.has_tls())
+        {
+            *peer = peer.clone().with_tls(!self.plaintext);
+        }
         if credentials.has_tls() && !matches!(&address, Address::Grpc(peer) if peer.is_tls()) {
             return Err(Error::usage(
-                "--cacert, --cert and --servername need an https:// address",
+                "--cacert, --cert and --servername need an https:// address; for a relay, use --relay-ca",
             ));
         }
         Ok((address, credentials))
@@ -73,26 +110,27 @@ impl TargetArgs {
                 let key = key_file
                     .as_deref()
                     .map_or_else(|| Ok(SecretKey::generate()), read_key)?;
-                let endpoint = Reach::of(peer.address())
-                    .endpoint()
-                    .secret_key(key)
-                    .bind()
-                    .await;
+                let network = self.network(&credentials)?;
+                let network = network.reach(Reach::of(peer.address()));
+                let endpoint = network.endpoint().secret_key(key).bind().await;
                 let endpoint = endpoint.map_err(|error| {
                     Error::failed(format!("cannot open a UDP socket: {error:#}"))
                 })?;
-                let connector =
-                    IrohConnector::new(endpoint.clone()).connect_timeout(self.connect_timeout);
+                let mut connector = IrohConnector::new(endpoint.clone()).network(network.clone());
+                if let Some(limit) = self.connect_timeout {
+                    connector = connector.connect_timeout(limit);
+                }
                 Transport::Iroh {
                     channel: self.pooled(connector.clone(), peer),
                     connector,
                     endpoint,
+                    network: Box::new(network),
                     key_file,
                 }
             }
             Address::Grpc(peer) => {
                 let mut connector = GrpcConnector::new()
-                    .connect_timeout(self.connect_timeout)
+                    .connect_timeout(self.step_timeout())
                     .keep_alive(KeepAlive::default())
                     .keep_alive_without_calls(false);
                 if peer.is_tls() {
@@ -104,10 +142,9 @@ impl TargetArgs {
     }
 
     fn pooled<C: Connect>(&self, connector: C, peer: C::Peer) -> PooledChannel<C> {
-        let mut config = PoolConfig {
-            connect_timeout: self.connect_timeout,
-            ..PoolConfig::default()
-        };
+        let mut config = PoolConfig::default();
+        // The connector ends an attempt first, because it knows the cause.
+        config.connect_timeout += self.connect_timeout.unwrap_or_default();
         config.backoff.longest = MAX_BACKOFF;
         Pool::with_config(connector, config)
             .without_retries()
@@ -124,6 +161,7 @@ pub(crate) enum Transport {
         channel: PooledChannel<IrohConnector>,
         connector: IrohConnector,
         endpoint: Endpoint,
+        network: Box<NetworkConfig>,
         /// `None` for a temporary key.
         key_file: Option<PathBuf>,
     },
@@ -187,6 +225,11 @@ pub(crate) fn path_of(connection: &IrohConnection) -> (&'static str, String) {
         Some(TransportAddr::Relay(url)) => ("relayed", url.to_string()),
         _ => ("unknown", String::new()),
     }
+}
+
+fn congestion(text: &str) -> Result<Congestion, String> {
+    let parsed = text.parse();
+    parsed.map_err(|status: blixard_rpc::Status| status.message().to_owned())
 }
 
 /// Longest pause between attempts to connect. A proxy has only one server, and should find it soon after a restart.

@@ -111,7 +111,7 @@ impl Targets {
                 (_, Some((_, file))) => *file = Some(self.file(text)),
                 _ => {
                     return Err(wrong(&format!(
-                        "`{key}` is unknown; allowed are target, key_file, cacert, cert, cert_key and servername"
+                        "`{key}` is unknown; allowed are target, key_file, cacert, cert, cert_key, servername, relay_ca and relay_token_file"
                     )));
                 }
             }
@@ -134,6 +134,7 @@ impl Targets {
         table["target"] = value(match Address::parse(&saved.target)? {
             Address::Grpc(peer) => match peer.unix_path() {
                 Some(path) => format!("unix:{}", absolute_text(path)?),
+                None if saved.target.starts_with("dns:") => saved.target.clone(),
                 None => peer.to_string(),
             },
             Address::Iroh(_) => saved.target.split_whitespace().collect(),

@@ -14,6 +14,7 @@ use crate::{
     Failure,
     durable::{self, create_folder, write_private},
     layout::{self, Layout},
+    relays::Relays,
 };
 
 /// Key and addresses of a new node.
@@ -79,6 +80,7 @@ pub fn write_node(
     joined: &JoinResponse,
     node: &NewNode,
 ) -> Result<PathBuf, Failure> {
+    let relays = Relays::open(folder)?;
     let id = joined.id.unwrap_or_default();
     let settings = joined.node.clone().unwrap_or_default();
     write_private(&folder.join("peers.toml"), &settings.access)?;
@@ -102,6 +104,7 @@ pub fn write_node(
         cluster: &joined.cluster,
         listen: node.listen,
         paths: Paths::new(folder, own),
+        relays: &relays,
         carry: "both",
         raft_carry: &settings.carry,
         election_timeout: settings.election_timeout,
@@ -110,6 +113,12 @@ pub fn write_node(
     let file = folder.join(format!("node-{id}.toml"));
     write_private(&file, &template.text()?)?;
     Ok(file)
+}
+
+/// Writes the relays of a cluster into the folder of a node or a client.
+pub(crate) fn write_relays(folder: &Path, relays: &Relays) -> io::Result<()> {
+    let mut files = relays.files();
+    files.try_for_each(|(name, content)| write_private(&folder.join(name), &content))
 }
 
 /// Stands for an address that is not known in the list of members.

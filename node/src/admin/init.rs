@@ -14,7 +14,10 @@ use blixard_rpc::transport::iroh::EndpointId;
 use blixard_services::raft::MAX_CLUSTER_BYTES;
 use clap::Args;
 
-use super::template::{MemberText, Paths, Template};
+use super::{
+    files::write_relays,
+    template::{MemberText, Paths, Template},
+};
 use crate::{
     Failure,
     certificates::{
@@ -24,6 +27,7 @@ use crate::{
     durable::{self, create_folder, write_private},
     layout::{Layout, Member, free_addresses},
     program::program,
+    relays::{RelayArgs, Relays},
 };
 
 /// Default port of nodes on hosts of their own.
@@ -47,6 +51,8 @@ pub struct Options {
     /// Name of the cluster
     #[arg(long, default_value = "demo")]
     pub cluster: String,
+    #[command(flatten)]
+    relays: RelayArgs,
 }
 
 impl Options {
@@ -59,6 +65,7 @@ impl Options {
             hosts: Vec::new(),
             port: PORT,
             cluster: "demo".to_owned(),
+            relays: RelayArgs::default(),
         }
     }
 }
@@ -126,7 +133,7 @@ pub fn init(folder: &Path, nodes: u64) -> Result<(), Failure> {
 /// Returns an error if an option is invalid, if the folder already contains a cluster, or if it cannot be written.
 pub fn create(options: &Options) -> Result<(), Failure> {
     check_name(&options.cluster)?;
-    let folder = &options.folder;
+    let (folder, relays) = (&options.folder, options.relays.read()?);
     let on_hosts = !options.hosts.is_empty();
     // The folder with the files of the administrator, and of all nodes on this machine.
     let shared = if on_hosts {
@@ -146,13 +153,13 @@ pub fn create(options: &Options) -> Result<(), Failure> {
         return Err(format!("a cluster can have 1 to 9 nodes, not {count}").into());
     }
     let places = if on_hosts {
-        on_other_hosts(&options.hosts, options.port)?
+        on_other_hosts(&options.hosts, options.port, &relays)?
     } else {
         on_this_machine(count)?
     };
     create_folder(&shared)?;
     let absolute = folder.canonicalize()?;
-    let nodes = write(&options.cluster, &shared, places, |id| {
+    let nodes = write(&options.cluster, &shared, places, &relays, |id| {
         if on_hosts {
             return Home::of_its_own(folder.join(format!("node-{id}")), Path::new(""));
         }
@@ -175,15 +182,16 @@ pub(crate) fn create_first(
     home: &Path,
     host: &str,
     port: u16,
+    relays: &Relays,
 ) -> Result<PathBuf, Failure> {
     check_name(cluster)?;
     // Other nodes join over iroh, which needs an IP address.
     let mut names = vec![host.to_owned(), own_address(host)?.to_string()];
     names.dedup();
-    let places = on_other_hosts(&[Host { id: 1, names }], port)?;
+    let places = on_other_hosts(&[Host { id: 1, names }], port, relays)?;
     create_folder(admin)?;
     let home = |_| Home::of_its_own(home.to_owned(), home);
-    write(cluster, admin, places, home)?;
+    write(cluster, admin, places, relays, home)?;
     Ok(home(1).file)
 }
 
@@ -218,6 +226,7 @@ fn write(
     cluster: &str,
     admin: &Path,
     places: Vec<Place>,
+    relays: &Relays,
     home: impl Fn(u64) -> Home,
 ) -> Result<Vec<(Place, EndpointId)>, Failure> {
     let authority = Authority::create(admin, cluster)?;
@@ -230,6 +239,13 @@ fn write(
     let client = ["client".to_owned()];
     let client = certificates::create(&admin.join("client"), &client, &authority, CLIENT_VALIDITY)?;
     let (access, members) = (access(client, &nodes)?, members(&nodes));
+    write_relays(admin, relays)?;
+    // gRPC does not pass NAT.
+    let (carry, raft_carry) = if relays.urls.is_empty() {
+        ("grpc", "grpc")
+    } else {
+        ("both", "iroh")
+    };
     for (place, _) in &nodes {
         let home = home(place.id);
         if home.folder == home.keys {
@@ -242,13 +258,15 @@ fn write(
         }
         create_folder(&home.folder.join("images"))?;
         write_private(&home.folder.join("peers.toml"), &access)?;
+        write_relays(&home.folder, relays)?;
         let template = Template {
             id: place.id,
             cluster,
             listen: place.listen,
             paths: home.paths,
-            carry: "grpc",
-            raft_carry: "grpc",
+            relays,
+            carry,
+            raft_carry,
             election_timeout: Some(ELECTION_TIMEOUT),
             members: &members,
         };
@@ -328,7 +346,7 @@ fn on_this_machine(nodes: u64) -> Result<Vec<Place>, Failure> {
     Ok(places)
 }
 
-fn on_other_hosts(hosts: &[Host], port: u16) -> Result<Vec<Place>, Failure> {
+fn on_other_hosts(hosts: &[Host], port: u16, relays: &Relays) -> Result<Vec<Place>, Failure> {
     let Some(next) = port.checked_add(1).filter(|_| port > 0) else {
         return Err(format!("--port {port}: allowed are 1 to 65534").into());
     };
@@ -339,7 +357,13 @@ fn on_other_hosts(hosts: &[Host], port: u16) -> Result<Vec<Place>, Failure> {
         if !ids.insert(id) {
             return Err(format!("--host node-{id}: the node is listed twice; list all names of a host in one option, separated by commas").into());
         }
-        if let Some(name) = host.names.iter().find(|name| !names.insert(*name)) {
+        // Hosts behind different NATs can have the same address.
+        let may_repeat = !relays.urls.is_empty();
+        if let Some(name) = host
+            .names
+            .iter()
+            .find(|name| !names.insert(*name) && !may_repeat)
+        {
             return Err(format!(
                 "--host node-{id}={name}: another node has this address; use a host for each node"
             )
@@ -350,6 +374,12 @@ fn on_other_hosts(hosts: &[Host], port: u16) -> Result<Vec<Place>, Failure> {
             .iter()
             .find_map(|name| name.parse::<IpAddr>().ok());
         let first = &host.names[0];
+        if may_repeat && address.is_none() {
+            return Err(format!(
+                "--host node-{id}={first}: with --relay, add the IP address of the host, which may be private: --host node-{id}={first},ADDRESS"
+            )
+            .into());
+        }
         let url = match first.parse::<IpAddr>() {
             Ok(address) => format!("https://{}", SocketAddr::new(address, port)),
             Err(_) => format!("https://{first}:{port}"),

@@ -17,7 +17,7 @@ use std::{
 use clap::Args;
 
 use super::{init, join, status};
-use crate::{Failure, certificates::authority, durable};
+use crate::{Failure, certificates::authority, durable, relays::RelayArgs};
 
 /// Arguments of `node install`.
 #[derive(Args, Debug)]
@@ -35,6 +35,8 @@ pub struct Options {
     /// Name of a new cluster
     #[arg(long, default_value = "blixard", conflicts_with = "join")]
     name: String,
+    #[command(flatten)]
+    relays: RelayArgs,
 }
 
 /// Creates the files of a node, starts its service, and forms or joins a cluster.
@@ -97,11 +99,22 @@ fn check_host() -> Result<(), Failure> {
 /// Creates the keys and the settings of the node, and returns its configuration file.
 async fn write_node(options: &Options) -> Result<PathBuf, Failure> {
     let (home, listen) = (Path::new(HOME), options.listen.as_deref());
+    let relays = options.relays.read()?;
+    if options.join.is_some() && !relays.urls.is_empty() {
+        return Err("the token contains the relays of the cluster; leave out --relay".into());
+    }
     durable::create_folder(Path::new(ETC))?;
     fs::set_permissions(ETC, Permissions::from_mode(0o755))?;
     let Some(token) = &options.join else {
         let host = listen.unwrap_or("127.0.0.1");
-        return init::create_first(&options.name, Path::new(ADMIN), home, host, options.port);
+        return init::create_first(
+            &options.name,
+            Path::new(ADMIN),
+            home,
+            host,
+            options.port,
+            &relays,
+        );
     };
     match join::enrol(token, home, listen, Some(options.port)).await? {
         (_, Some((_, file))) => Ok(file),

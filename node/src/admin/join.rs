@@ -9,10 +9,10 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Code, Context, Status,
+    Channel, Code, Context, NetworkConfig, Status,
     transport::{
         grpc::key_link,
-        iroh::{IrohConnector, SecretKey, bind, presets},
+        iroh::{IrohConnector, SecretKey},
     },
 };
 use blixard_services::cluster::{ClusterAdmin as _, ClusterAdminClient, JoinResponse, NewPeer};
@@ -72,12 +72,13 @@ pub(crate) async fn enrol(
     listen: Option<&str>,
     port: Option<u16>,
 ) -> Result<(String, Option<(u64, PathBuf)>), Failure> {
-    let token = Token::from_argument(token)?;
+    let (token, relays) = Token::with_relays_from(token)?;
+    let network = relays.network()?;
     create_folder(folder)?;
     let folder = folder.canonicalize()?;
     let keys = Keys::open(&folder)?;
     let place = Place::choose(&token, listen, port)?;
-    let peer = NewPeer {
+    let mut peer = NewPeer {
         key: keys.secret.public().to_string(),
         certificate_key: keys.certificate_key.subject_public_key_info().into(),
         key_link: keys.link(),
@@ -85,15 +86,37 @@ pub(crate) async fn enrol(
         iroh: place.iroh.to_string(),
         grpc: place.url(),
     };
-    let admitted = match ask(&token, &token.secret, &peer).await? {
+    // Only the cluster knows whether the token is for a node. It refuses a node without addresses,
+    // and does not use up the token then.
+    let is_hidden = relays.urls.is_empty()
+        && listen.is_none()
+        && is_private(place.iroh.ip())
+        && token
+            .members
+            .iter()
+            .all(|it| !is_private(it.1.ip()) && !it.1.ip().is_loopback());
+    if is_hidden {
+        (peer.iroh, peer.grpc) = Default::default();
+    }
+    let admitted = match ask(&token, &network, &token.secret, &peer).await? {
+        Err(refused) if is_hidden && refused.code() == Code::InvalidArgument => {
+            return Err(format!(
+                "this host is behind NAT, where the members cannot reach its address {}: give the cluster a relay (see NETWORKS.md) and use a new token, or forward the port and name the address that reaches it with --listen",
+                place.iroh.ip()
+            )
+            .into());
+        }
         // This peer may have used the token and lost the response. Its own key proves that.
-        Err(used) if used.code() == Code::AlreadyExists => ask(&token, &keys.secret, &peer)
-            .await
-            .unwrap_or(Err(used))?,
+        Err(used) if used.code() == Code::AlreadyExists => {
+            ask(&token, &network, &keys.secret, &peer)
+                .await
+                .unwrap_or(Err(used))?
+        }
         answer => answer?,
     };
     write_private(&keys.folder.join("certificate.pem"), &admitted.certificate)?;
     write_private(&folder.join(CERTIFICATE_FILE), &admitted.authority)?;
+    files::write_relays(&folder, &relays)?;
     let Some(id) = admitted.id else {
         files::write_members(&folder, &admitted.members)?;
         durable::rename(&keys.folder, &folder.join("client"))?;
@@ -118,11 +141,12 @@ pub(crate) async fn enrol(
 /// `secret`, and returns the first final answer.
 async fn ask(
     token: &Token,
+    network: &NetworkConfig,
     secret: &SecretKey,
     peer: &NewPeer,
 ) -> Result<Result<JoinResponse, Status>, Failure> {
-    let endpoint = bind(presets::Minimal, secret.clone()).await?;
-    let connector = IrohConnector::new(endpoint.clone()).connect_timeout(CONNECT_TIMEOUT);
+    let endpoint = network.endpoint().secret_key(secret.clone()).bind().await?;
+    let connector = IrohConnector::new(endpoint.clone()).network(network.clone());
     let mut problems = String::new();
     let mut admitted = None;
     for (member, (_, address)) in token.peers().zip(&token.members) {
@@ -283,5 +307,9 @@ fn route(member: SocketAddr) -> io::Result<SocketAddr> {
     socket.local_addr()
 }
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Returns whether the address is one of those that networks behind NAT use (RFC 1918 and RFC 6598).
+const fn is_private(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if ip.is_private() || matches!(ip.octets(), [100, 64..128, ..]))
+}
+
 const DEADLINE: Duration = Duration::from_secs(30);

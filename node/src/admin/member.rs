@@ -129,7 +129,8 @@ pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
 pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
     let admin = Admin::of(folder).await?;
     let created = admin.cluster().await?.create_token(token).await?;
-    println!("{}", created.token);
+    let text = created.token.parse::<Token>()?;
+    println!("{}", text.text_with(&crate::relays::Relays::open(folder)?)?);
     eprintln!(
         "\nThe token is a secret and works once. Its id is {}. {}",
         token_id(&created.token)?,

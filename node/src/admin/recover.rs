@@ -7,11 +7,12 @@ use std::{
 };
 
 use blixard_raft_transport::openraft::{MemberInfo, Recovery, recover};
-use blixard_rpc::status::OneLine;
+use blixard_rpc::{CallOptions, NetworkConfig, status::OneLine, transport::iroh::IrohConnector};
+
 use blixard_services::status::{NodeStatus as _, NodeStatusClient};
 use tokio::task::JoinSet;
 
-use super::{client_folder::default_folder, status::patience};
+use super::{client_folder::default_folder, status::MAX_DISTANCE};
 use crate::{
     Failure,
     cluster::dialler::Dialler,
@@ -26,7 +27,7 @@ use crate::{
 ///
 /// Returns an error if the node runs, if a majority of the members responds, or if the data cannot be read or written.
 pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
-    let config = NodeConfig::load(file)?;
+    let (config, _, network) = NodeConfig::load_all(file)?;
     let id = config.node.id;
     let me = config.members.iter().find(|it| it.id == id);
     let me = me.ok_or("the configuration file does not list the node itself")?;
@@ -36,7 +37,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
     let voters: Vec<u64> = voters.map(|(id, _, _)| *id).collect();
     let members = recovery.members.iter();
     let members: Vec<_> = members.map(|(id, info, _)| (*id, info.clone())).collect();
-    let alive = alive(&config, &members).await?;
+    let alive = alive(&config, &network, &members).await?;
     println!("{}", report(id, &recovery, &voters, &alive));
     let running_voters = alive.iter().filter(|it| voters.contains(it)).count();
     if recovery.is_in_doubt() {
@@ -95,6 +96,7 @@ fn report(id: u64, recovery: &Recovery, voters: &[u64], alive: &[u64]) -> String
 /// the first node lack the members that have joined later, so the lists of clients are used too.
 pub(crate) async fn alive(
     config: &NodeConfig,
+    network: &NetworkConfig,
     members: &[(u64, MemberInfo)],
 ) -> Result<Vec<u64>, Failure> {
     let mut members = members.to_vec();
@@ -105,7 +107,11 @@ pub(crate) async fn alive(
     }
     let endpoint = if config.needs_iroh() {
         // Any port, because the port of the node may still be in use.
-        let mut builder = config.runner.iroh.builder()?.clear_ip_transports();
+        let mut builder = config
+            .runner
+            .iroh
+            .builder_with(network)?
+            .clear_ip_transports();
         builder = builder.bind_addr((Ipv4Addr::UNSPECIFIED, 0))?;
         if config
             .members
@@ -118,7 +124,8 @@ pub(crate) async fn alive(
     } else {
         None
     };
-    let dialler = Dialler::new(config, endpoint.as_ref())?;
+    let connector = endpoint.clone().map(IrohConnector::new);
+    let dialler = Dialler::over(config, connector.map(|it| it.network(network.clone())))?;
     let mut asked = JoinSet::new();
     for (id, info) in members.iter().filter(|it| it.0 != config.node.id) {
         let configured = config.members.iter().find(|it| it.id == *id).cloned();
@@ -129,7 +136,8 @@ pub(crate) async fn alive(
             );
             continue;
         };
-        let status = NodeStatusClient::new(dialler.connect(&member)?).with(patience());
+        let status = NodeStatusClient::new(dialler.connect(&member)?)
+            .with(CallOptions::new().deadline(MAX_DISTANCE));
         asked.spawn(async move { status.raft().await.ok()?.last_index.map(|_| member.id) });
     }
     let mut alive: Vec<u64> = asked.join_all().await.into_iter().flatten().collect();

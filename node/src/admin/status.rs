@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use blixard_rpc::{
-    CallOptions, Channel, Pool,
+    CallOptions, Channel, Code, Pool,
     runner::{DualChannel, Prefer},
     status::OneLine,
     transport::{
         grpc::{ClientTls, GrpcConnector, GrpcPeer},
-        iroh::{Endpoint, IrohConnector, bind, presets},
+        iroh::{Endpoint, IrohConnector},
     },
 };
 use blixard_services::{
@@ -16,11 +16,12 @@ use blixard_services::{
     node::{NodeHealth, NodeHealthClient},
     status::{NodeStatus, NodeStatusClient},
 };
-use tokio::task::JoinSet;
+use tokio::{sync::OnceCell, task::JoinSet, time::Instant};
 
 use crate::{
     Failure,
     layout::Layout,
+    relays::Relays,
     replica::api::{Node, NodeClient},
 };
 
@@ -28,6 +29,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Admin {
     endpoint: Endpoint,
+    distance: OnceCell<Duration>,
     /// Channel to each member, over iroh and gRPC.
     pub channels: BTreeMap<u64, Channel>,
 }
@@ -50,8 +52,17 @@ impl Admin {
     pub async fn preferring(prefer: Prefer, folder: &Path) -> Result<Self, Failure> {
         let layout = Layout::open(folder)
             .map_err(|error| format!("{}: no cluster was made here: {error}", folder.display()))?;
-        let endpoint = bind(presets::Minimal, layout.client_secret()?).await?;
-        let iroh = Pool::new(IrohConnector::new(endpoint.clone()));
+        let network = Relays::open(folder)?.network();
+        let network = network.map_err(|why| format!("{}: {why}", folder.display()))?;
+        // gRPC does not pass NAT.
+        let prefer = if network.relays().is_empty() {
+            prefer
+        } else {
+            Prefer::Iroh
+        };
+        let endpoint = network.endpoint().secret_key(layout.client_secret()?);
+        let endpoint = endpoint.bind().await?;
+        let iroh = Pool::new(IrohConnector::new(endpoint.clone()).network(network));
         let [authority, certificate, key] = layout.client_certificates()?;
         let tls = ClientTls::mutual(&authority, &certificate, &key)?;
         let grpc = Pool::new(GrpcConnector::new().tls(tls));
@@ -63,7 +74,36 @@ impl Admin {
                 DualChannel::preferring(prefer, iroh.channel(member.peer()), grpc.channel(there));
             channels.insert(member.id, Channel::new(dual));
         }
-        Ok(Self { endpoint, channels })
+        Ok(Self {
+            endpoint,
+            distance: OnceCell::new(),
+            channels,
+        })
+    }
+
+    /// Returns the time that the nearest member has taken to connect and to answer, or zero if none
+    /// answers. Time limits grow by a multiple of it.
+    pub async fn distance(&self) -> Duration {
+        let measure = async || {
+            let (began, mut asked) = (Instant::now(), JoinSet::new());
+            for channel in self.channels.values() {
+                let options = CallOptions::new().deadline(MAX_DISTANCE);
+                let health = NodeHealthClient::new(channel.clone()).with(options);
+                asked.spawn(async move { health.check().await.map_err(|it| it.code()) });
+            }
+            while let Some(Ok(answer)) = asked.join_next().await {
+                if !matches!(answer, Err(Code::Unavailable | Code::DeadlineExceeded)) {
+                    return began.elapsed();
+                }
+            }
+            Duration::ZERO
+        };
+        *self.distance.get_or_init(measure).await
+    }
+
+    /// Returns the options for calls that members answer at once, over the network of this client.
+    pub(crate) async fn patience(&self) -> CallOptions {
+        CallOptions::new().deadline(PATIENCE + 2 * self.distance().await)
     }
 
     /// Returns a client of the cluster service on the first member that responds. Members that know a leader take precedence, so that a
@@ -76,7 +116,7 @@ impl Admin {
         let mut asked = JoinSet::new();
         for (id, channel) in &self.channels {
             let (id, channel) = (*id, channel.clone());
-            let status = NodeStatusClient::new(channel.clone()).with(patience());
+            let status = NodeStatusClient::new(channel.clone()).with(self.patience().await);
             asked.spawn(async move { (id, channel, status.cluster().await) });
         }
         let (mut without_leader, mut problems) = (None, String::new());
@@ -101,7 +141,7 @@ impl Admin {
         let mut asked = JoinSet::new();
         for (id, channel) in &self.channels {
             if list.members.iter().all(|it| it.id != *id) {
-                let status = NodeStatusClient::new(channel.clone()).with(patience());
+                let status = NodeStatusClient::new(channel.clone()).with(self.patience().await);
                 asked.spawn(async move { status.cluster().await });
             }
         }
@@ -127,7 +167,7 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
         return Err("the cluster has no members".into());
     };
     let first = NodeClient::new(first.clone());
-    let status = first.with(patience()).status().await?;
+    let status = first.with(admin.patience().await).status().await?;
     if !status.voters.is_empty() {
         admin.close().await;
         let leader = status.leader.map_or_else(
@@ -140,9 +180,18 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
         )
         .into());
     }
-    first.with(patience()).begin(members.clone()).await?;
+    first
+        .with(admin.patience().await)
+        .begin(members.clone())
+        .await?;
     // Wait for the election, so that the cluster is ready for use.
-    while first.with(patience()).status().await?.leader.is_none() {
+    while first
+        .with(admin.patience().await)
+        .status()
+        .await?
+        .leader
+        .is_none()
+    {
         tokio::time::sleep(PAUSE).await;
     }
     println!("{members:?} are a cluster");
@@ -159,8 +208,8 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
     let admin = Admin::of(folder).await?;
     for (id, channel) in &admin.channels {
         let (health, status) = (
-            NodeHealthClient::new(channel.clone()).with(patience()),
-            NodeStatusClient::new(channel.clone()).with(patience()),
+            NodeHealthClient::new(channel.clone()).with(admin.patience().await),
+            NodeStatusClient::new(channel.clone()).with(admin.patience().await),
         );
         let found = tokio::try_join!(health.check(), status.raft(), status.version());
         let (node, raft, build) = match found {
@@ -187,10 +236,13 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Time for a connection through a relay at a round trip of more than one second.
+pub(super) const MAX_DISTANCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Returns the options for calls that members answer at once.
 #[must_use]
 pub fn patience() -> CallOptions {
-    CallOptions::new().deadline(Duration::from_secs(5))
+    CallOptions::new().deadline(PATIENCE)
 }

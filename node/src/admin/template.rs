@@ -7,7 +7,12 @@ use std::{
     time::Duration,
 };
 
-use crate::{Failure, certificates::authority, quoted::quoted};
+use crate::{
+    Failure,
+    certificates::authority,
+    quoted::quoted,
+    relays::{self, Relays},
+};
 
 /// Values in the configuration file of a new node.
 pub(crate) struct Template<'a> {
@@ -18,6 +23,7 @@ pub(crate) struct Template<'a> {
     /// Addresses at which the node listens, for iroh, gRPC and metrics.
     pub(crate) listen: [SocketAddr; 3],
     pub(crate) paths: Paths,
+    pub(crate) relays: &'a Relays,
     /// Transport that carries the services.
     pub(crate) carry: &'a str,
     /// Transport for calls to other members.
@@ -47,6 +53,7 @@ pub(crate) struct Paths {
     data: PathBuf,
     access: PathBuf,
     images: PathBuf,
+    shared: PathBuf,
 }
 
 impl Paths {
@@ -60,6 +67,7 @@ impl Paths {
             data: own.join("data"),
             access: shared.join("peers.toml"),
             images: shared.join("images"),
+            shared: shared.to_owned(),
         }
     }
 }
@@ -80,6 +88,7 @@ impl Template<'_> {
             data,
             access,
             images,
+            shared,
         } = &self.paths;
         let (secret, certificate, key) = (path(secret)?, path(certificate)?, path(key)?);
         let (authority, data) = (path(authority)?, path(data)?);
@@ -87,6 +96,7 @@ impl Template<'_> {
         let Self { id, .. } = self;
         let (carry, cluster) = (quoted(self.carry), quoted(self.cluster));
         let raft_carry = quoted(self.raft_carry);
+        let relays = self.relays(shared)?;
         let mut text = format!(
             r#"mode = "dual"              # transports to serve: "grpc", "iroh" or "dual"
 reflection = true
@@ -94,7 +104,7 @@ reflection = true
 [iroh]
 bind = "{bind}"
 secret_key_file = {secret}
-relays = "none"            # "n0" makes the node reachable across the internet
+{relays}
 
 [grpc]
 listen = "{listen}"
@@ -132,6 +142,29 @@ carry = {raft_carry:<18} # transport for calls to other members: "grpc", "iroh" 
                 if !value.is_empty() {
                     writeln!(text, "{name} = {}", quoted(value))?;
                 }
+            }
+        }
+        Ok(text)
+    }
+
+    /// Returns the lines about relays. Their files are in `folder`.
+    fn relays(&self, folder: &Path) -> Result<String, Failure> {
+        let Relays {
+            urls,
+            authority,
+            token,
+        } = self.relays;
+        if urls.is_empty() {
+            return Ok(r#"relays = "none"            # for nodes behind NAT: a list of the URLs of own relays, or "n0""#.to_owned());
+        }
+        let urls: Vec<_> = urls.iter().map(|url| quoted(url.as_str())).collect();
+        let mut text = format!("relays = [{}]", urls.join(", "));
+        for (key, name, content) in [
+            ("relay_ca_file", relays::AUTHORITY_FILE, authority),
+            ("relay_token_file", relays::TOKEN_FILE, token),
+        ] {
+            if content.is_some() {
+                write!(text, "\n{key} = {}", path(&folder.join(name))?)?;
             }
         }
         Ok(text)

@@ -18,7 +18,7 @@ use blixard_services::{
 
 use crate::{
     Failure,
-    admin::status::{Admin, patience},
+    admin::status::Admin,
     archive::{self, ArchiveWriter, Description, Omissions, archiver::Archiver},
     monitor::inventory,
 };
@@ -132,7 +132,7 @@ async fn add_latecomers(admin: &Admin, omissions: &mut Omissions) -> Result<(), 
     let copied = omissions.machines()?;
     let uuids: BTreeSet<_> = copied.values().flatten().map(|it| &it.vm.uuid).collect();
     for (id, channel) in admin.channels.iter().filter(|it| copied.contains_key(it.0)) {
-        let node = VmsClient::new(channel.clone()).with(patience());
+        let node = VmsClient::new(channel.clone()).with(admin.patience().await);
         for vm in inventory::machines(&node).await {
             if !uuids.contains(&vm.uuid) {
                 let text = format!(

@@ -31,6 +31,10 @@ impl Dialler {
     ///
     /// Returns an error if a certificate or its key is invalid.
     pub fn new(config: &NodeConfig, endpoint: Option<&Endpoint>) -> Result<Self, Failure> {
+        Self::over(config, endpoint.cloned().map(IrohConnector::new))
+    }
+
+    pub(crate) fn over(config: &NodeConfig, iroh: Option<IrohConnector>) -> Result<Self, Failure> {
         let tls = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
         let mut grpc = None;
         if let Some(tls) = tls
@@ -42,9 +46,9 @@ impl Dialler {
             let client = ClientTls::new(&read(authorities)?)?;
             // A renewed certificate is used without a restart.
             let client = client.certificate_files(&tls.certificate_file, &tls.key_file)?;
-            grpc = Some(GrpcConnector::new().tls(client));
+            // Members call each other directly, also on a host that has a proxy for the internet.
+            grpc = Some(GrpcConnector::new().tls(client).without_proxy());
         }
-        let iroh = endpoint.map(|it| IrohConnector::new(it.clone()));
         Ok(Self {
             iroh: iroh.map(|it| (it.clone(), Pool::new(it))),
             grpc: grpc.map(|it| (it.clone(), Pool::new(it))),

@@ -110,7 +110,8 @@ impl ClusterHost {
         let give_up = Instant::now() + ELECTION_PATIENCE;
         loop {
             let done = match self.0.status.leader() {
-                Some(id) => attempt(id).await,
+                Some(id) if id == self.id() => attempt(id).await,
+                Some(id) => self.0.replica.while_led_by(id, attempt(id)).await.flatten(),
                 None => Err(self.no_leader()),
             };
             match done {
@@ -767,5 +768,5 @@ const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum duration of an operation on the leader. A new member receives all data of the cluster in this time, or continues in a further
 /// call.
 const OPERATION_DEADLINE: Duration = Duration::from_secs(60);
-const PING_DEADLINE: Duration = Duration::from_secs(2);
+const PING_DEADLINE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);

@@ -10,6 +10,8 @@ use std::{
 
 use blixard_rpc::transport::iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey};
 
+use crate::relays::Relays;
+
 /// Join token: a secret, and the addresses and keys of some members.
 ///
 /// The text is `blixard-` and hexadecimal digits:
@@ -23,6 +25,9 @@ use blixard_rpc::transport::iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey
 /// | 4 or 16 | its IP address, |
 /// | 2 | and its port, with the most significant byte first |
 /// | 4 | first bytes of the signature over everything before, by which mistyped tokens are recognized |
+///
+/// If the cluster has relays, a further `-` follows, and in hexadecimal digits their description in
+/// JSON and the first bytes of the signature over it.
 #[derive(Clone)]
 pub struct Token {
     /// Secret of the token. The cluster only knows the public key that belongs to it.
@@ -43,19 +48,57 @@ impl Token {
 
     /// Reads a token from an argument: the token itself, `@FILE`, or `-` for standard input.
     pub(crate) fn from_argument(argument: &str) -> Result<Self, String> {
+        Self::with_relays_from(argument).map(|(token, _)| token)
+    }
+
+    /// Reads a token like [`from_argument`](Self::from_argument), and the relays of its cluster.
+    pub(crate) fn with_relays_from(argument: &str) -> Result<(Self, Relays), String> {
         let (source, text) = match argument.strip_prefix('@') {
             _ if matches!(argument, "-" | "@-") => ("standard input", read(io::stdin())),
             Some(file) => (file, File::open(file).and_then(read)),
             None => {
-                return argument
-                    .parse()
-                    .map_err(|error: String| error + "; for a file, write @FILE");
+                return Self::with_relays(argument)
+                    .map_err(|error| error + "; for a file, write @FILE");
             }
         };
         let token = text
             .map_err(|error| error.to_string())
-            .and_then(|it| it.parse());
+            .and_then(|it| Self::with_relays(&it));
         token.map_err(|error| format!("{source}: {error}"))
+    }
+
+    /// Returns the text of the token for a cluster with these relays.
+    pub(crate) fn text_with(&self, relays: &Relays) -> serde_json::Result<String> {
+        if relays.urls.is_empty() {
+            return Ok(self.to_string());
+        }
+        let mut bytes = serde_json::to_vec(relays)?;
+        let signature = self.secret.sign(&bytes).to_bytes();
+        bytes.extend(&signature[..CHECK_BYTES]);
+        Ok(format!("{self}-{}", hex(&bytes)))
+    }
+
+    fn with_relays(text: &str) -> Result<(Self, Relays), String> {
+        let parsed = || {
+            let mut parts = text
+                .trim()
+                .strip_prefix(PREFIX)?
+                .splitn(2, '-')
+                .map(hex::decode);
+            let token = Self::parse(&parts.next()?.ok()?)?;
+            let Some(relays) = parts.next().transpose().ok()? else {
+                return Some((token, Relays::default()));
+            };
+            let (relays, check) = relays.split_last_chunk::<CHECK_BYTES>()?;
+            let is_intact = token.secret.sign(relays).to_bytes().starts_with(check);
+            Some((
+                token,
+                serde_json::from_slice(relays).ok().filter(|_| is_intact)?,
+            ))
+        };
+        parsed().ok_or_else(|| {
+            "this is not a token, or it was altered: copy the complete line that `node token` has printed".to_owned()
+        })
     }
 
     /// Returns the members in the form that a connector needs.
@@ -124,12 +167,7 @@ impl FromStr for Token {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let digits = text.trim().strip_prefix(PREFIX);
-        let bytes = digits.and_then(|it| hex::decode(it).ok());
-        let token = bytes.as_deref().and_then(Self::parse);
-        token.ok_or_else(|| {
-            "this is not a token, or it was altered: copy the complete line that `node token` has printed".to_owned()
-        })
+        Self::with_relays(text).map(|(token, _)| token)
     }
 }
 
@@ -160,7 +198,7 @@ fn read(source: impl Read) -> io::Result<String> {
 
 const PREFIX: &str = "blixard-";
 /// Maximum number of bytes that are read from a file with a token.
-const MAX_FILE_BYTES: u64 = 16 << 10;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 const FORMAT: u8 = 1;
 const CHECK_BYTES: usize = 4;
 /// Maximum number of members in a token. One of them must run when the token is used.

@@ -95,7 +95,10 @@ enum Format {
 }
 
 fn default_filter(level: &str) -> EnvFilter {
-    EnvFilter::try_from_default_env().unwrap_or_else(|_| own_filter(level))
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| own_filter(level));
+    // iroh logs the password of a proxy there.
+    let secret = "iroh_relay::client::tls=off".parse();
+    filter.add_directive(secret.expect("the directive is valid"))
 }
 
 fn own_filter(level: &str) -> EnvFilter {

@@ -7,7 +7,7 @@ use std::{
 
 use blixard_raft_transport::{Member, openraft::MemberInfo};
 use blixard_rpc::{
-    Result,
+    NetworkConfig, Result,
     runner::{self, MigrationStrategy, Mode, RunnerConfig, Transport},
     transport::{
         grpc::GrpcPeer,
@@ -206,8 +206,14 @@ impl NodeConfig {
     ///
     /// Returns the mistakes in the file, with their positions.
     pub fn load_with_hosts(file: &Path) -> Result<(Self, ExternalHosts), Failure> {
+        Self::load_all(file).map(|(config, hosts, _)| (config, hosts))
+    }
+
+    /// Loads a configuration file, and also returns the settings of relays and links.
+    pub(crate) fn load_all(file: &Path) -> Result<(Self, ExternalHosts, NetworkConfig), Failure> {
         let own: File = ConfigFile::read(file)?.parse()?;
-        let mut runner = RunnerConfig::load_beside(Some(file), "BLIXARD_NODE", &OWN)?;
+        let (mut runner, network) =
+            RunnerConfig::load_with_network(Some(file), "BLIXARD_NODE", &OWN)?;
         runner.migration = over_both(runner.migration, CLUSTER);
         let name = file.display();
         if own.images.is_some() {
@@ -239,7 +245,11 @@ impl NodeConfig {
             images,
         };
         config.check().map_err(|why| format!("{name}: {why}"))?;
-        Ok((config, hosts))
+        // Other members report these relays as a part of their addresses.
+        hosts
+            .relays
+            .extend(network.relays().iter().map(ToString::to_string));
+        Ok((config, hosts, network))
     }
 
     fn check(&self) -> Result<(), String> {

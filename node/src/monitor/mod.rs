@@ -1,6 +1,7 @@
 //! The view of an operator: health, metrics, events and the status page.
 
 pub mod carried;
+pub(crate) mod distance;
 mod events;
 mod host;
 pub(crate) mod inventory;

@@ -12,6 +12,7 @@ use blixard_services::{
     vm::{Qemu, VmHost, backend::Hypervisor as _},
 };
 
+use super::distance::Distances;
 use crate::{config::NodeConfig, replica::Members};
 
 /// Adds the components of the node and starts their probes.
@@ -19,7 +20,7 @@ pub(crate) fn start(
     config: &NodeConfig,
     components: &Components,
     cluster: &Members,
-    transport: &Transport,
+    (transport, distances): (&Transport, Distances),
     endpoint: Option<&Endpoint>,
     machines: Option<&VmHost<Qemu>>,
 ) -> Vec<Watched> {
@@ -53,7 +54,13 @@ pub(crate) fn start(
         std::future::ready(if closed {
             Condition::NotServing("the endpoint of iroh is closed: start the node again".into())
         } else {
-            transport.condition()
+            match (transport.condition(), distances.problem()) {
+                (Condition::Serving, Some(far)) => Condition::Degraded(far),
+                (Condition::Degraded(why), Some(far)) => {
+                    Condition::Degraded(format!("{far}; {why}"))
+                }
+                (condition, _) => condition,
+            }
         })
     };
     watched.push(

@@ -25,7 +25,7 @@ use openraft::{
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     task::JoinSet,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -86,7 +86,10 @@ impl Replica {
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
             cluster_name: cluster.clone(),
-            heartbeat_interval: milliseconds(*election_timeout / 3),
+            // The engine also takes this interval as the time limit for an answer. `beat` sends more heartbeats.
+            heartbeat_interval: milliseconds(*election_timeout * 9 / 10),
+            // A leader without a majority stops its heartbeats, which would keep the others from electing a new one.
+            quorum_loss_probe_interval: Some(milliseconds(*election_timeout * 10)),
             election_timeout_min: milliseconds(*election_timeout),
             election_timeout_max: milliseconds(*election_timeout * 2),
             // `maintain` enables elections, unless the member would elect itself with old data.
@@ -116,6 +119,7 @@ impl Replica {
         let membership = Membership::new(raft.clone(), transport.clone()).folder(&folder);
         let mut maintenance = JoinSet::new();
         maintenance.spawn(membership.clone().maintain());
+        maintenance.spawn(beat(raft.clone(), *election_timeout / 3));
         maintenance.spawn(compact(raft.clone(), log.clone()));
         Ok(Self {
             raft,
@@ -210,6 +214,33 @@ impl Replica {
     #[must_use]
     pub fn is_retired(&self) -> bool {
         self.calls.is_closed()
+    }
+
+    /// Waits for a call that was forwarded to the leader `id`, unless another member becomes the leader
+    /// and the call does not end soon. The transport would wait for a silent leader for a long time.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNAVAILABLE` in that case. The former leader may have executed the call.
+    pub(crate) async fn while_led_by<T>(
+        &self,
+        id: u64,
+        call: impl Future<Output = T>,
+    ) -> Result<T> {
+        let (cluster, pause) = (self.cluster(), self.transport.config().election_timeout);
+        let replaced = async {
+            while cluster.leader() == Some(id) {
+                sleep(pause / 4).await;
+            }
+            // The call itself may have transferred the leadership.
+            sleep(pause.max(MIN_ANSWER_TIME)).await;
+        };
+        tokio::select! {
+            answer = call => Ok(answer),
+            () = replaced => Err(Status::unavailable(format!(
+                "member {id} no longer leads, and has not answered"
+            ))),
+        }
     }
 
     fn begin_call(&self) -> Result<SemaphorePermit<'_>, KvError> {
@@ -391,6 +422,17 @@ impl Node for Replica {
     }
 }
 
+/// Makes a leader send heartbeats at this interval, until the engine stops.
+async fn beat(raft: Engine, interval: Duration) {
+    loop {
+        sleep(interval).await;
+        let leads = raft.metrics().borrow_watched().state.is_leader();
+        if leads && raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
+}
+
 fn failed(error: impl fmt::Display) -> KvError {
     KvError::Other(Status::internal(error.to_string()))
 }
@@ -400,6 +442,8 @@ const MAX_VALUE_BYTES: usize = MAX_COMMAND_BYTES - 16;
 
 /// More permits than calls can be in flight.
 const ALL_CALLS: u32 = 1 << 28;
+/// Time in which a former leader answers the calls that it has begun.
+const MIN_ANSWER_TIME: Duration = Duration::from_secs(3);
 const STEP_DOWN_PATIENCE: Duration = Duration::from_millis(750);
 /// Time for the reads and writes in flight before the engine stops.
 const CALL_PATIENCE: Duration = Duration::from_millis(250);

@@ -93,10 +93,10 @@ impl KvHost {
             let was_retired = self.replica.is_retired();
             let result = match self.forward(operation.clone()).await {
                 Err(KvError::NotLeader { leader: Some(id) }) => {
-                    KvClient::new(self.directory.channel(id)?)
-                        .with(cx)
-                        .forward(operation.clone())
-                        .await
+                    let leader = KvClient::new(self.directory.channel(id)?).with(cx);
+                    let call = leader.forward(operation.clone());
+                    let answer = self.replica.while_led_by(id, call).await;
+                    answer.map_err(KvError::Other).flatten()
                 }
                 result => result,
             };

@@ -38,8 +38,8 @@ impl Caller for Handler {
 
 /// Calls a server that has the certificate in `server`, with the certificate in `client`.
 async fn call(folder: &Folder, server: &str, client: &str) -> Result<Vec<String>> {
-    let file = |who: &str, name: &str| read(&folder, &format!("{who}/{name}.pem"));
-    let authority = read(&folder, "authority.pem");
+    let file = |who: &str, name: &str| read(folder, &format!("{who}/{name}.pem"));
+    let authority = read(folder, "authority.pem");
     let tls = ServerTls::mutual(
         &file(server, "certificate"),
         &file(server, "key"),
@@ -163,7 +163,10 @@ async fn a_certificate_is_renewed_in_the_last_third_of_its_validity() {
     assert!(status.message().contains("expired"), "{status}");
     let names = call(&folder, "fresh", "old").await.unwrap();
     let key = read(&folder, "old/key.pem");
-    assert!(matches!(renew("old", folder.path()), Ok(Renewed::Done { .. })));
+    assert!(matches!(
+        renew("old", folder.path()),
+        Ok(Renewed::Done { .. })
+    ));
     assert!(matches!(
         renew("old", folder.path()),
         Ok(Renewed::NotDue { .. })

@@ -1,17 +1,18 @@
 //! Network namespace with a simulated link between all members: a round trip of 20 ms, with losses or limited bandwidth.
-//!
-//! It needs `unshare`, `tc` and `/dev/net/tun`. The kernel's `tbf` limits the bandwidth.
 
-use std::{env, net::IpAddr, process::Command};
+use std::{net::IpAddr, time::Duration};
 
-use blixard_bench::tun_link::{self, TunLink};
+use blixard_bench::lab::{
+    self,
+    wire::{self, Wire},
+};
 
 use crate::Outcome;
 
 /// Address at which all members listen.
-pub(crate) const NEAR: IpAddr = IpAddr::V4(tun_link::NEAR);
+pub(crate) const NEAR: IpAddr = IpAddr::V4(wire::NEAR);
 /// Address at which the members reach each other.
-pub(crate) const FAR: IpAddr = IpAddr::V4(tun_link::FAR);
+pub(crate) const FAR: IpAddr = IpAddr::V4(wire::FAR);
 
 /// Properties of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,13 +32,6 @@ impl Link {
             Self::Lossy => "lossy",
         }
     }
-
-    const fn loss_percent(self) -> u64 {
-        match self {
-            Self::Narrow => 0,
-            Self::Lossy => 1,
-        }
-    }
 }
 
 /// First argument of this program when it runs in the namespace of a link.
@@ -45,9 +39,7 @@ pub(crate) const CARRIED: &str = "carried";
 
 /// Runs this program with `args` in a new network namespace.
 pub(crate) fn run(link: Link, args: &[String]) -> Outcome<()> {
-    let status = Command::new("unshare")
-        .args(["--user", "--map-root-user", "--net", "--"])
-        .arg(env::current_exe()?)
+    let status = lab::again()?
         .args([CARRIED, link.name()])
         .args(args)
         .status()?;
@@ -60,21 +52,13 @@ pub(crate) fn run(link: Link, args: &[String]) -> Outcome<()> {
 
 /// Creates the link in the current network namespace. The link exists until the process ends.
 pub(crate) fn make(link: Link) -> Outcome<()> {
-    let (tun, device) = TunLink::create()?;
-    if link == Link::Narrow {
-        let shape = "root tbf rate 100mbit burst 32kb latency 10ms";
-        let status = Command::new("tc")
-            .env(
-                "PATH",
-                format!("{}:/usr/sbin:/sbin", env::var("PATH").unwrap_or_default()),
-            )
-            .args(["qdisc", "replace", "dev", &device])
-            .args(shape.split(' '))
-            .status()?;
-        if !status.success() {
-            return Err(format!("tc qdisc: {status}").into());
-        }
+    if !lab::open() {
+        return Err(format!("`{CARRIED}` is an internal command").into());
     }
-    tun.start(link.loss_percent());
+    Wire::looped(wire::Link {
+        loss_percent: u64::from(link == Link::Lossy),
+        bottleneck: (link == Link::Narrow).then_some((100, Duration::from_millis(10))),
+        ..wire::Link::of_millis(20)
+    })?;
     Ok(())
 }

@@ -126,7 +126,8 @@ where
                     }
                 }
             };
-            let Ok(WithStore { message, store }) = timeout(FORM_PATIENCE, inquiry).await else {
+            let patience = FORM_PATIENCE.max(self.transport.config().election_timeout * 2);
+            let Ok(WithStore { message, store }) = timeout(patience, inquiry).await else {
                 return Ok((id, info));
             };
             if message.last_log_id.is_some() {
@@ -653,7 +654,7 @@ fn stopped(error: impl fmt::Display) -> Status {
 
 /// Time within which a member must answer, and a change must be committed.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Time to wait for the data folders of the members of a new cluster. It is short, because the leader adds missing ones later.
+/// Shortest time to wait for the data folders of the members of a new cluster. It is short, because the leader adds missing ones later.
 const FORM_PATIENCE: Duration = Duration::from_millis(500);
 /// Interval between attempts to reach a new member.
 const POLL: Duration = Duration::from_millis(100);

@@ -38,6 +38,11 @@ impl Recall {
         self.wanted.load(Ordering::SeqCst)
     }
 
+    /// Returns whether a transport has given a call back with this status.
+    pub(crate) fn has_caused(status: &Status) -> bool {
+        !status.was_accepted() && status.message() == RECALLED
+    }
+
     async fn wanted(&self) {
         loop {
             let mut changed = pin!(self.changed.notified());
@@ -75,9 +80,10 @@ pub(crate) async fn unless_recalled<T>(
     .await
 }
 
+const RECALLED: &str = "the call was not sent, because another transport is available";
+
 fn recalled() -> Status {
-    Status::unavailable("the call was not sent, because another transport is available")
-        .with_not_accepted()
+    Status::unavailable(RECALLED).with_not_accepted()
 }
 
 #[cfg(test)]

@@ -33,15 +33,6 @@ use crate::{
 /// Time without progress after which a large message gives its share of [`MAX_OUTBOUND_BYTES`] back.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of stalled large messages that a client continues to write without a share of the budget.
-///
-/// A message also stalls if the path is slow, not only if the peer does not read it. A higher number would then fill the connection's
-/// window with the beginnings of messages, and no message could be completed.
-///
-/// If the path is slow, rather than the reader, a higher number would fill the connection's window with the beginnings of messages, and
-/// no message could be completed.
-const MAX_STALLED: usize = 64;
-
 /// Step, in streams, by which the receive window of the connection grows.
 const STREAMS_STEP: usize = 8;
 
@@ -88,8 +79,14 @@ impl Budget {
     /// Creates the budget of a client's connection.
     ///
     /// `make_room` sets the receive window of the connection. Its argument is the number of streams that may be full and unread.
-    pub(super) fn new(make_room: impl Fn(usize) + Send + Sync + 'static) -> Self {
-        Self::with(MAX_STALLED, None, make_room)
+    ///
+    /// The client continues to write `max_stalled` stalled large messages without a share of the budget. A message also stalls if the path
+    /// is slow. More of them would then fill the connection's window with their beginnings, and no message could be completed.
+    pub(super) fn new(
+        max_stalled: usize,
+        make_room: impl Fn(usize) + Send + Sync + 'static,
+    ) -> Self {
+        Self::with(max_stalled, None, make_room)
     }
 
     /// Creates the budget of a server's connection. Its responses may be unread as far as the limits of the server allow.
@@ -110,7 +107,7 @@ impl Budget {
             outbound: Arc::new(Semaphore::new(MAX_OUTBOUND_BYTES)),
             stalled: Arc::new(Semaphore::new(max_stalled)),
             streams: AtomicUsize::new(0),
-            window_streams: AtomicUsize::new(STREAMS_STEP),
+            window_streams: AtomicUsize::new(0),
             make_room: Box::new(make_room),
             accounts,
             queued_bytes: AtomicUsize::new(0),
@@ -422,7 +419,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn streams_write_once_no_lane_is_blocked() {
-        let budget = Budget::new(|_| {});
+        let budget = Budget::new(64, |_| {});
         let lanes = [budget.lane_is_blocked(), budget.lane_is_blocked()];
         let write = budget.after_lanes(|_| Poll::Ready(Instant::now()));
         let free = async {
@@ -439,7 +436,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lane_that_stays_blocked_delays_streams_only_briefly() {
-        let budget = Budget::new(|_| {});
+        let budget = Budget::new(64, |_| {});
         let _lane = budget.lane_is_blocked();
         let begin = Instant::now();
         let written = budget.after_lanes(|_| Poll::Ready(Instant::now())).await;
@@ -449,7 +446,7 @@ mod tests {
 
     #[test]
     fn turns_are_short_while_there_are_small_calls() {
-        let budget = Budget::new(|_| {});
+        let budget = Budget::new(64, |_| {});
         assert_eq!(budget.turn_bytes(), LONG_TURN_BYTES);
         budget.on_lane_frame();
         for _ in 0..SHORT_TURNS {
@@ -462,7 +459,7 @@ mod tests {
     fn the_peak_of_a_server_is_the_highest_peak_of_its_connections() {
         let peaks = Peaks::default();
         assert_eq!(peaks.most_bytes(), 0);
-        let (first, second) = (Budget::new(|_| {}), Budget::new(|_| {}));
+        let (first, second) = (Budget::new(64, |_| {}), Budget::new(64, |_| {}));
         let watched = [peaks.watch(&first), peaks.watch(&second)];
         first.add(30);
         first.sub(30);

@@ -82,6 +82,17 @@ pub trait Link: Clone + Send + Sync + 'static {
     fn is_gone(&self) -> impl Future<Output = bool> + Send {
         std::future::ready(false)
     }
+
+    /// Resolves when a silent peer is known to have lost this connection, because it answers on a
+    /// new one. A client drops the future when the silence ends.
+    fn restarted(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
+    /// Returns the number of streams that may be full and unread without blocking the connection.
+    fn spare_streams(&self) -> usize {
+        64
+    }
 }
 
 /// Packet counters of a connection since it was opened.

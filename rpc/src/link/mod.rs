@@ -52,6 +52,8 @@ pub use limits::{
 };
 pub use server::{CallCount, Limits, serve};
 pub use services::Services;
+#[cfg(feature = "iroh")]
+pub(crate) use silence::MAX_SILENCE;
 
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -1,13 +1,18 @@
 //! Detection of a silent peer, for clients and servers.
 //!
-//! QUIC's idle timeout alone is not sufficient. It would have to be short to notice a killed peer quickly, and long to keep the connection
-//! of a device that changes its network. Here the timeout depends on whether the network of this side has changed.
+//! Silence has three causes that look alike: an outage, a paused peer, and a peer that is gone.
+//! Calls survive the first two, so silence alone closes a connection only after a long time. A short
+//! silence makes a client avoid the connection, and makes both sides look for proof of the third.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::io::Link;
+
+/// Default time after which the connection to a silent peer is closed. After an outage of 30 seconds,
+/// iroh's back-off can delay the next connection to a relay by as long again.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(75);
 
 /// Interval of the checks for new packets. A silent peer is detected up to this much later than the timeout.
 const STEP: Duration = Duration::from_millis(875);
@@ -18,6 +23,7 @@ const STEP: Duration = Duration::from_millis(875);
 const PROBE_AFTER: u32 = 2;
 
 /// Number of silent steps after which the link is asked whether the peer is known to have exited.
+/// Otherwise the peer is suspected from then on.
 ///
 /// An earlier answer would not be reliable: a NAT router also reports a closed port while the peer behind it changes its network.
 const GONE_AFTER: u32 = 4;
@@ -33,17 +39,18 @@ const SETTLE_TIME: Duration = Duration::from_secs(7);
 /// Resolves to the length of the silence when the peer is lost.
 ///
 /// A peer is lost when the link reports that the peer has exited, or when the peer has been silent for both `at_least` and
-/// [`Link::max_silence`] while this side [is not roaming](Silence::is_roaming). `on_step` is called after each step. It must send something
-/// that the peer acknowledges if [`Silence::needs_probe`] is true.
+/// [`Link::max_silence`] while this side [is not roaming](Silence::is_roaming). The peer is silent while the counter `heard` does not
+/// change. `on_step` is called after each step. It must send something that the peer acknowledges if [`Silence::needs_probe`] is true.
 pub(super) async fn silent<L: Link>(
     link: &L,
     at_least: Duration,
+    mut heard: impl FnMut() -> u64,
     mut on_step: impl FnMut(&Silence),
 ) -> Duration {
     if link.max_silence().is_none() {
         return std::future::pending().await;
     }
-    let mut silence = Silence::new(link.packets().received, link.network_changes());
+    let mut silence = Silence::new(heard(), link.network_changes());
     loop {
         let began = Instant::now();
         let mut checks = if silence.has_network_changed() {
@@ -52,33 +59,56 @@ pub(super) async fn silent<L: Link>(
             1
         };
         let wait = STEP / checks;
-        while checks > 0 {
-            sleep(wait).await;
-            checks -= 1;
-            if silence.has_network_changed() && link.packets().received != silence.received {
-                break;
+        let step = async {
+            while checks > 0 {
+                sleep(wait).await;
+                checks -= 1;
+                if silence.has_network_changed() && heard() != silence.received {
+                    break;
+                }
             }
-        }
+        };
+        let may_ask = silence.has_missed_probe() && !silence.has_network_changed();
+        let ((), is_gone) = tokio::join!(step, async { may_ask && link.is_gone().await });
         // If timers are late in this process, so is the task that receives packets.
         let now = Instant::now();
         let is_late = now - began > STEP + STEP / 2;
-        silence.step(
-            link.packets().received,
-            link.network_changes(),
-            is_late,
-            now,
-        );
-        on_step(&silence);
-        if !silence.needs_probe() {
-            continue;
-        }
-        let silent = STEP * silence.steps;
-        // The limit can depend on the current address of the peer, so it is read again in each step.
+        silence.step(heard(), link.network_changes(), is_late, now);
+        let silent = silence.length();
         let allowed = link.max_silence().unwrap_or(Duration::MAX).max(at_least);
-        if silent >= allowed && !silence.is_roaming()
-            || silence.steps >= GONE_AFTER && link.is_gone().await
+        if silence.needs_probe() && silent >= allowed && !silence.is_roaming()
+            || is_gone && silence.is_suspect()
         {
             return silent;
+        }
+        on_step(&silence);
+    }
+}
+
+/// Waits for `future` for at most `limit`, not counting up to [`MAX_SILENCE`] in which the peer is
+/// silent.
+pub(super) async fn while_heard<T>(
+    link: &impl Link,
+    limit: Duration,
+    future: impl Future<Output = T>,
+) -> Option<T> {
+    let mut future = pin!(future);
+    // Reading the counter locks the connection, which most waits are too short to need.
+    let (mut left, mut excused, mut received) = (limit, MAX_SILENCE, None);
+    loop {
+        // Keep-alives arrive at least once in this time.
+        let wait = left.min(STEP * PROBE_AFTER);
+        if let Ok(output) = timeout(wait, &mut future).await {
+            return Some(output);
+        }
+        let now = link.packets().received;
+        if received.replace(now) != Some(now) || link.max_silence().is_none() || excused < wait {
+            left -= wait;
+        } else {
+            excused -= wait;
+        }
+        if left.is_zero() {
+            return None;
         }
     }
 }
@@ -128,6 +158,20 @@ impl Silence {
             self.settles_at = Some(now + SETTLE_TIME);
         }
         self.settles_at.take_if(|at| *at <= now);
+    }
+
+    pub(super) fn length(&self) -> Duration {
+        STEP * self.steps
+    }
+
+    /// Returns whether the peer has left a probe unanswered.
+    pub(super) fn has_missed_probe(&self) -> bool {
+        self.steps > PROBE_AFTER
+    }
+
+    /// Returns whether new calls should avoid the connection.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.steps >= GONE_AFTER
     }
 
     /// Returns whether this side must send a packet that the peer acknowledges.

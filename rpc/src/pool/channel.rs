@@ -38,6 +38,9 @@ use crate::{
 /// A server may close a connection at any time, for example to limit its age. The pool then opens a new connection, and calls in flight
 /// complete on the old one.
 ///
+/// The pool also gives up a connection over iroh whose server is silent for 3.5 seconds. New calls use another address of the peer. If
+/// there is none, they wait for a new connection until 40 seconds after the silence has begun, so that they survive an outage.
+///
 /// # Calls that are sent again
 /// A call is sent again within its deadline if it certainly reached no handler, because the connection ended first or the server refused
 /// the call.
@@ -485,7 +488,11 @@ mod tests {
         let (pool, _) = pool(PoolConfig::default());
         for (peer, code, says) in [
             ("deny", Code::PermissionDenied, "not you"),
-            ("hang", Code::Unavailable, "did not answer within 5 seconds"),
+            (
+                "hang",
+                Code::Unavailable,
+                "did not answer within 20 seconds",
+            ),
             ("panic", Code::Unavailable, "broke off"),
         ] {
             let status = ask(&pool.channel(peer)).await.unwrap_err();

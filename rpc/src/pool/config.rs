@@ -7,7 +7,7 @@ use crate::backoff::Backoff;
 /// Limits and timeouts of a [`Pool`](super::Pool).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolConfig {
-    /// Maximum duration of one attempt to connect.
+    /// Maximum duration of one attempt to connect. The connectors of iroh and gRPC have shorter limits of their own.
     pub connect_timeout: Duration,
     /// Delay between failed attempts to connect. Calls fail immediately during the delay.
     pub backoff: Backoff,
@@ -25,7 +25,7 @@ pub struct PoolConfig {
 impl Default for PoolConfig {
     fn default() -> Self {
         Self {
-            connect_timeout: Duration::from_secs(5),
+            connect_timeout: Duration::from_secs(20),
             backoff: Backoff {
                 first: Duration::from_millis(100),
                 longest: Duration::from_secs(10),

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     config::PoolConfig,
-    slot::{Next, Slot, after},
+    slot::{Next, REFUSED_WITHIN, Slot, after},
 };
 use crate::{
     code::Code,
@@ -156,16 +156,23 @@ impl<C: Connect> Entry<C> {
     /// Opens a connection in a separate task, because other calls may still wait for the connection when the caller gives up. No lock is
     /// held while connecting.
     ///
-    /// If the server has closed a working connection, the task keeps trying until `restart_time` after that.
+    /// If the server has closed a working connection, the task keeps trying until `restart_time` after that. It also keeps trying for
+    /// some time if the last connection went silent.
     pub(super) fn dial(self: &Arc<Self>, attempt: u64, restart_time: Duration) {
-        let retry_until = self.lock().slot.drained_at().map(|at| at + restart_time);
+        let retries = {
+            let slot = &self.lock().slot;
+            Retries {
+                refused_until: slot.drained_at().map(|at| at + restart_time),
+                silent_until: slot.silent_until(),
+            }
+        };
         let task = tokio::spawn(dial_and_watch(
             Arc::downgrade(self),
             Arc::clone(&self.connect),
             self.peer.clone(),
             self.config,
             attempt,
-            retry_until,
+            retries,
         ));
         let mut state = self.lock();
         if attempt == state.slot.attempt() {
@@ -246,6 +253,13 @@ impl<C: Connect> Drop for Entry<C> {
     }
 }
 
+/// Times until which a failed attempt to connect is repeated while the calls keep waiting.
+struct Retries {
+    refused_until: Option<Instant>,
+    /// Applies only to attempts without an answer.
+    silent_until: Option<Instant>,
+}
+
 /// Opens a connection and watches it until it ends or is no longer needed.
 async fn dial_and_watch<C: Connect>(
     entry: Weak<Entry<C>>,
@@ -253,26 +267,31 @@ async fn dial_and_watch<C: Connect>(
     peer: C::Peer,
     config: PoolConfig,
     attempt: u64,
-    retry_until: Option<Instant>,
+    retries: Retries,
 ) {
     let fail_on_drop = FailOnDrop {
         entry: entry.clone(),
         attempt,
     };
-    let connected = async {
-        loop {
-            match connect.connect(&peer).await {
-                Err(status)
-                    if status.code() == Code::Unavailable
-                        && retry_until.is_some_and(|until| Instant::now() < until) => {}
-                result => return result,
-            }
+    let limit = config.connect_timeout;
+    let result = loop {
+        let began = Instant::now();
+        let result = timeout(limit, connect.connect(&peer)).await;
+        let (result, is_silent) = match result {
+            Ok(result) => (result, began.elapsed() >= REFUSED_WITHIN),
+            Err(_) => (Err(Status::unavailable(no_answer(limit))), true),
+        };
+        let until = retries.silent_until.filter(|_| is_silent);
+        match result {
+            Err(status)
+                if status.code() == Code::Unavailable
+                    && Some(Instant::now()) < until.max(retries.refused_until) => {}
+            result => break result,
+        }
+        if !is_silent {
             sleep(RESTART_INTERVAL).await;
         }
     };
-    let result = timeout(config.connect_timeout, connected)
-        .await
-        .unwrap_or_else(|_| Err(Status::deadline_exceeded(no_answer(config.connect_timeout))));
     drop(connect);
     if let Err(reason) = &result {
         tracing::debug!(?peer, attempt, %reason, "the attempt to connect failed");

@@ -1,12 +1,12 @@
 //! [`Slot`]: the state of the connection to one address, as a pure state machine. The current time and random numbers are arguments, and
 //! the caller opens the connections.
 
-use std::{mem, time::Duration};
+use std::{error::Error as _, mem, time::Duration};
 
 use tokio::time::Instant;
 
 use super::config::PoolConfig;
-use crate::status::Status;
+use crate::{dispatch::Silent, status::Status};
 
 /// State of the connection to one address.
 ///
@@ -32,6 +32,8 @@ pub(super) struct Slot<K> {
     retries_refusal: bool,
     /// Time at which the server last ended a connection in a way that announces a shutdown.
     drained_at: Option<Instant>,
+    /// Time until which calls wait for a server whose last connection went silent.
+    silent_until: Option<Instant>,
     /// Time at which the connection became idle. It has no meaning while calls are in flight.
     last_used: Instant,
     /// The connection that was discarded last. The caller must drop it without holding a lock.
@@ -45,7 +47,7 @@ pub(super) struct Slot<K> {
 const MAX_EARLY_CLOSES: u32 = 100;
 
 /// Maximum duration of an attempt that counts as refused. A longer attempt failed because the server did not respond.
-const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 enum State<K> {
@@ -91,6 +93,7 @@ impl<K: Clone> Slot<K> {
             early_closes: 0,
             retries_refusal: false,
             drained_at: None,
+            silent_until: None,
             last_used: now,
             discarded: None,
         }
@@ -154,6 +157,7 @@ impl<K: Clone> Slot<K> {
             Ok(connection) => {
                 self.last_used = now;
                 self.answered = false;
+                self.silent_until = None;
                 self.state = State::Open {
                     connection,
                     since: now,
@@ -187,6 +191,8 @@ impl<K: Clone> Slot<K> {
             return;
         }
         self.drained_at = (!reason.was_accepted()).then_some(now);
+        let silent = reason.source().and_then(|it| it.downcast_ref::<Silent>());
+        self.silent_until = silent.map(|it| it.until);
         if self.answered || now.saturating_duration_since(*since) >= config.stable_after {
             self.reset();
             self.retries_refusal = true;
@@ -247,6 +253,10 @@ impl<K: Clone> Slot<K> {
 
     pub(super) const fn drained_at(&self) -> Option<Instant> {
         self.drained_at
+    }
+
+    pub(super) const fn silent_until(&self) -> Option<Instant> {
+        self.silent_until
     }
 
     /// Returns the number of the latest attempt, which is also the number of the open connection.

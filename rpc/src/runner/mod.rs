@@ -36,7 +36,8 @@
 //!   that cannot be reached or is shutting down.
 //! - A side that sends nothing for 150 ms while calls wait is probed with gRPC's health check. The side is away if it does not answer, or
 //!   if it reports that it is not serving. The timeout of the probe follows from earlier response times, and lies between 200 ms and
-//!   500 ms. A dead side therefore delays a call by less than a second, and later calls not at all.
+//!   500 ms. A dead side therefore delays a call by less than a second, and later calls not at all. For a distant server, the timeout is at
+//!   least twice the response time of the faster side.
 //! - The probe is a critical call, and some capacity is reserved for critical calls. A server that is at its limit of concurrent calls is
 //!   therefore not mistaken for a dead one. An exception is tonic's channel, where the probe queues like any other call. Use a
 //!   `GrpcConnector` for a side that is often at its limit.
@@ -66,7 +67,8 @@
 //! | Has sent more of its request stream than is kept ([`MAX_KEPT_BYTES`]) | does not continue |
 //! | Has received its first response | stays on its side; an error of the response stream ends it |
 //!
-//! A call is sent at most twice, unless its service moves again between two attempts.
+//! A call is sent at most twice, unless its service moves again between two attempts, or the second side redirects it to a first side
+//! that was only slow.
 
 #[cfg(feature = "config")]
 mod config;

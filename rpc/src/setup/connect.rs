@@ -5,7 +5,7 @@ use std::fmt;
 use futures_util::future::select;
 
 #[cfg(feature = "iroh")]
-use super::endpoint::{Identity, Reach, Sockets, bind};
+use super::endpoint::{Identity, Sockets, bind};
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
@@ -21,7 +21,9 @@ use crate::{
 #[cfg(feature = "iroh")]
 use crate::{
     link::LivenessConfig,
-    transport::iroh::{Endpoint, EndpointHandle, IrohConnector, IrohPeer, SecretKey},
+    transport::iroh::{
+        Endpoint, EndpointHandle, IrohConnector, IrohPeer, NetworkConfig, Reach, SecretKey,
+    },
 };
 
 /// Connects to a server. Awaiting the result returns a channel that [reconnects and retries](crate::Pool) on its own.
@@ -32,6 +34,9 @@ use crate::{
 /// | a key, 64 hexadecimal digits | iroh, after a lookup at the public service of n0 | `iroh` |
 /// | `http://host:port`, `unix:path` | gRPC | `grpc` |
 /// | `https://host:port` | gRPC with TLS, which trusts the root certificates of the system | `grpc-tls` |
+/// | `dns:///host:port` | gRPC, with TLS on port 443 or with [`tls`](Connecting) | `grpc` |
+///
+/// Connections to relays and over gRPC follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 ///
 /// After the server has closed a working connection, calls wait up to three seconds for its restart.
 /// [`Channel::close`] ends the channel without losing one-way calls.
@@ -74,6 +79,8 @@ pub struct Connecting<T = Channel> {
     #[cfg(feature = "iroh")]
     reach: Option<Reach>,
     #[cfg(feature = "iroh")]
+    network: Option<NetworkConfig>,
+    #[cfg(feature = "iroh")]
     endpoint: Option<Endpoint>,
     #[cfg(feature = "iroh")]
     liveness: Option<LivenessConfig>,
@@ -92,6 +99,8 @@ pub(super) struct LocalServer {
     pub(super) endpoint: EndpointHandle,
     pub(super) memory: crate::transport::Memory<Channel>,
     pub(super) pool: Pool<IrohConnector>,
+    pub(super) connector: IrohConnector,
+    pub(super) network: NetworkConfig,
 }
 
 impl<T> Connecting<T> {
@@ -106,6 +115,8 @@ impl<T> Connecting<T> {
             identity: Identity::New,
             #[cfg(feature = "iroh")]
             reach: None,
+            #[cfg(feature = "iroh")]
+            network: None,
             #[cfg(feature = "iroh")]
             endpoint: None,
             #[cfg(feature = "iroh")]
@@ -182,6 +193,13 @@ impl<T> Connecting<T> {
         self
     }
 
+    /// Sets the certificates and the token for relays, and the congestion control.
+    #[cfg(feature = "iroh")]
+    pub fn network(mut self, network: NetworkConfig) -> Self {
+        self.network = Some(network);
+        self
+    }
+
     /// Sets the trusted root certificates and the client certificate for an `https` target.
     #[cfg(feature = "grpc-tls")]
     pub fn tls(mut self, tls: ClientTls) -> Self {
@@ -228,16 +246,25 @@ impl<T> Connecting<T> {
         let scheme = target
             .split_once("://")
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
-        match scheme
-            .as_deref()
-            .or_else(|| target.starts_with("unix:").then_some("unix"))
-        {
+        match scheme.as_deref().or_else(|| {
+            ["unix", "dns"].into_iter().find(|it| {
+                target
+                    .split_once(':')
+                    .is_some_and(|(start, _)| start == *it)
+            })
+        }) {
             #[cfg(not(feature = "grpc-tls"))]
             Some("https") => Err(needs_feature("an https address", "grpc-tls")),
             #[cfg(not(feature = "grpc"))]
-            Some("http") => Err(needs_feature("an http address", "grpc")),
+            Some("http" | "dns") => Err(needs_feature("an http address", "grpc")),
             #[cfg(not(feature = "grpc"))]
             Some("unix") => Err(needs_feature("a Unix socket", "grpc")),
+            #[cfg(feature = "grpc-tls")]
+            Some("dns")
+                if self.tls.is_some() || self.grpc.as_ref().is_some_and(GrpcConnector::has_tls) =>
+            {
+                self.over_grpc(target.parse::<GrpcPeer>()?.with_tls(true))
+            }
             #[cfg(feature = "grpc")]
             Some(_) => self.over_grpc(target.parse()?),
             #[cfg(feature = "iroh")]
@@ -254,22 +281,26 @@ impl<T> Connecting<T> {
     #[cfg(feature = "iroh")]
     async fn over_iroh(&self, peer: IrohPeer) -> Result<(Channel, Ready)> {
         let is_default = self.other.is_none() && self.pool.is_none() && self.liveness.is_none();
-        let endpoint = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
+        let connector = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
             (Some(server), None, Identity::New, _) if server.endpoint.id() == peer.id() => {
                 let memory = Channel::new(server.memory.clone());
                 return Ok((memory, Box::pin(async { Ok(()) })));
             }
-            (Some(server), None, Identity::New, None) if is_default => {
-                return Ok(pooled(&server.pool, peer));
+            (Some(server), None, Identity::New, None) if self.network.is_none() => {
+                if is_default {
+                    return Ok(pooled(&server.pool, peer));
+                }
+                server.connector.clone()
             }
-            (Some(server), None, Identity::New, None) => server.endpoint.clone(),
             (Some(_), ..) => {
                 return Err(Status::invalid_argument(
                     "a server calls with its own key and relays; use `blixard_rpc::connect` to set others",
                 ));
             }
             (None, Some(endpoint), Identity::New, None) => {
-                EndpointHandle::borrowed(endpoint.clone())
+                let connector = IrohConnector::new(endpoint.clone());
+                let network = self.network.clone();
+                network.into_iter().fold(connector, IrohConnector::network)
             }
             (None, Some(_), ..) => {
                 return Err(Status::invalid_argument(
@@ -277,12 +308,18 @@ impl<T> Connecting<T> {
                 ));
             }
             (None, None, identity, reach) => {
-                let reach = reach.clone().unwrap_or_else(|| Reach::of(peer.address()));
-                bind(identity.key()?, &reach, Sockets::Port(0)).await?
+                let mut network = self.network.clone().unwrap_or_default();
+                let reach = reach.clone().or(network.reach);
+                network.reach = reach.or_else(|| Some(Reach::of(peer.address())));
+                network.liveness = self.liveness.or(network.liveness);
+                let endpoint = bind(identity.key()?, &network, Sockets::Port(0)).await?;
+                IrohConnector::with_handle(endpoint).network(network)
             }
         };
-        let connector =
-            IrohConnector::with_handle(endpoint).liveness(self.liveness.unwrap_or_default());
+        let connector = self
+            .liveness
+            .into_iter()
+            .fold(connector, IrohConnector::liveness);
         Ok(pooled(&self.new_pool(connector), peer))
     }
 

@@ -18,8 +18,6 @@ mod signal;
 
 pub use connect::{ConnectClient, Connecting, connect};
 #[cfg(feature = "iroh")]
-pub use endpoint::{RELAY_TIMEOUT, Reach};
-#[cfg(feature = "iroh")]
 pub use key::load_or_create_key;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use serve::{Serve, serve};
@@ -27,3 +25,6 @@ pub use serve::{Serve, serve};
 pub use serving::Serving;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use signal::Signals;
+
+#[cfg(feature = "iroh")]
+pub use crate::transport::iroh::{RELAY_TIMEOUT, Reach};

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     address::resolve,
     connect::LocalServer,
-    endpoint::{Identity, Reach, Sockets, bind_when_free, wait_for_relay},
+    endpoint::{Identity, Sockets, bind_when_free},
 };
 use crate::{
     call::{Peer, Request},
@@ -16,14 +16,18 @@ use crate::{
     status::{Result, Status},
     transport::{
         Memory,
-        iroh::{Endpoint, EndpointHandle, EndpointId, IrohConnector, IrohServer, ServerHandle},
+        iroh::{
+            Endpoint, EndpointHandle, EndpointId, IrohConnector, IrohServer, NetworkConfig, Reach,
+            ServerHandle,
+        },
     },
 };
 
 /// Settings of iroh.
 pub(super) struct OverIroh {
     pub(super) identity: Identity,
-    pub(super) reach: Reach,
+    pub(super) reach: Option<Reach>,
+    pub(super) network: Option<NetworkConfig>,
     pub(super) address: Option<String>,
     pub(super) endpoint: Option<Endpoint>,
     pub(super) server: Box<dyn FnOnce(Router) -> IrohServer + Send>,
@@ -33,7 +37,8 @@ impl OverIroh {
     pub(super) fn new() -> Self {
         Self {
             identity: Identity::New,
-            reach: Reach::Direct,
+            reach: None,
+            network: None,
             address: None,
             endpoint: None,
             server: Box::new(IrohServer::new),
@@ -53,25 +58,37 @@ impl OverIroh {
         gated: Router,
         stop: &CancellationToken,
     ) -> Result<(ServerHandle, LocalServer)> {
-        let endpoint = self.open().await?;
-        let server = (self.server)(gated).spawn(Endpoint::clone(&endpoint));
+        let is_existing = self.endpoint.is_some();
+        let mut network = self.network.clone().unwrap_or_default();
+        network.reach = self.reach.clone().or(network.reach);
+        let endpoint = self.open(&network).await?;
+        // An existing endpoint may have QUIC settings of its own.
+        let known = (!is_existing || self.network.is_some()).then(|| network.clone());
+        let server = (self.server)(gated).spawn_with(Endpoint::clone(&endpoint), known.clone());
+        // Clients with a direct path can call in the meantime.
+        network.join_relays(&endpoint).await;
         tracing::info!(udp = ?endpoint.bound_sockets(), "serving iroh");
         let router = router
             .clone()
             .with_shutdown(server.server().shutdown_signal());
         let connector = IrohConnector::with_handle(endpoint.clone());
+        let connector = known.into_iter().fold(connector, IrohConnector::network);
         let local = LocalServer {
             memory: in_memory(router, endpoint.id(), stop.clone()),
-            pool: Pool::waiting_for_restarts(connector, PoolConfig::default()),
+            pool: Pool::waiting_for_restarts(connector.clone(), PoolConfig::default()),
+            connector,
+            network,
             endpoint,
         };
         Ok((server, local))
     }
 
-    async fn open(&mut self) -> Result<EndpointHandle> {
+    async fn open(&mut self, network: &NetworkConfig) -> Result<EndpointHandle> {
         if let Some(endpoint) = self.endpoint.take() {
             return match (&self.identity, &self.reach, &self.address) {
-                (Identity::New, Reach::Direct, None) => Ok(EndpointHandle::borrowed(endpoint)),
+                (Identity::New, None | Some(Reach::Direct), None) => {
+                    Ok(EndpointHandle::borrowed(endpoint))
+                }
                 _ => Err(Status::invalid_argument(
                     "an existing endpoint has its own key, sockets and relays; remove `key`, \
                      `key_file`, `bind` and `reach`",
@@ -84,11 +101,7 @@ impl OverIroh {
             (None, Identity::New) => Sockets::Port(0),
             (None, _) => Sockets::of(key.public()),
         };
-        let endpoint = bind_when_free(&key, &self.reach, sockets).await?;
-        if ![Reach::Direct, Reach::Relays(Vec::new())].contains(&self.reach) {
-            wait_for_relay(&endpoint).await?;
-        }
-        Ok(endpoint)
+        bind_when_free(&key, network, sockets).await
     }
 }
 

@@ -11,15 +11,12 @@ use tokio_util::sync::CancellationToken;
 #[cfg(feature = "grpc")]
 use super::address::resolve;
 #[cfg(feature = "iroh")]
-use super::{
-    endpoint::{Identity, Reach},
-    over_iroh::OverIroh,
-};
+use super::{endpoint::Identity, over_iroh::OverIroh};
 use super::{serving::Serving, signal::Signals};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{self, GrpcServer};
 #[cfg(feature = "iroh")]
-use crate::transport::iroh::{Endpoint, IrohServer, SecretKey};
+use crate::transport::iroh::{Endpoint, IrohServer, NetworkConfig, Reach, SecretKey};
 use crate::{
     call::GRACE,
     dispatch::BoxFuture,
@@ -126,10 +123,10 @@ impl Serve {
     }
 
     /// Starts the server in the background. Returns as soon as its ticket works, which includes waiting for a relay if relays are used.
+    /// If no relay can be used, the server warns, serves its direct addresses, and keeps trying.
     ///
     /// # Errors
-    /// Fails if the key file cannot be used, if an address is malformed or in use, if no relay answers within 30 seconds, or if the
-    /// settings leave a service without a transport.
+    /// Fails if the key file cannot be used, if an address is malformed or in use, or if the settings leave a service without a transport.
     pub async fn spawn(mut self) -> Result<Serving> {
         if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
             self.router = self.router.partial_reflection();
@@ -179,13 +176,8 @@ impl Serve {
             })
             .unzip();
         #[cfg(all(feature = "iroh", feature = "grpc"))]
-        match warning {
-            Some(reason) if tracing::enabled!(tracing::Level::WARN) => {
-                tracing::warn!(reason, "iroh listens on all addresses");
-            }
-            // Programs without a log also show the warning.
-            Some(reason) => drop(writeln!(io::stderr(), "warning: {reason}")),
-            None => {}
+        if let Some(reason) = warning {
+            crate::explain::warn(&reason);
         }
         let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
         #[cfg(feature = "iroh")]
@@ -260,7 +252,13 @@ impl Serve {
 
     /// Sets how clients reach the server. The default is [`Reach::Direct`].
     pub fn reach(mut self, reach: Reach) -> Self {
-        self.iroh.reach = reach;
+        self.iroh.reach = Some(reach);
+        self
+    }
+
+    /// Sets the certificates and the token for relays, and the congestion control.
+    pub fn network(mut self, network: NetworkConfig) -> Self {
+        self.iroh.network = Some(network);
         self
     }
 

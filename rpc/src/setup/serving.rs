@@ -34,13 +34,13 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// Returns the text with which clients [`connect`]: the public key, the current addresses and the relay of the server. For a server
+    /// Returns the text with which clients [`connect`]: the public key, the current addresses and the relays of the server. For a server
     /// without iroh, it is the URL of gRPC.
     #[must_use]
     pub fn ticket(&self) -> String {
         #[cfg(feature = "iroh")]
         if let Some(local) = &self.local {
-            return IrohPeer::from(local.endpoint.addr()).ticket();
+            return IrohPeer::from(local.network.address(&local.endpoint)).ticket();
         }
         #[cfg(feature = "grpc")]
         if let Some(url) = self.grpc_url() {

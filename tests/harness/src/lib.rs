@@ -1,6 +1,7 @@
-//! Helpers that the test packages share: endpoints, proxies, certificates, seeds and the tools of other languages.
+//! Helpers that the test packages share: endpoints, a network lab, proxies, certificates, seeds and the tools of other languages.
 
 pub mod folder;
+pub mod lab;
 pub mod ledger;
 pub mod net;
 pub mod secrets;

@@ -21,7 +21,7 @@ pub(crate) use iroh_streams::IrohStreams;
 pub(crate) use iroh_tasks::IrohTasks;
 pub(crate) use irpc::Irpc;
 pub(crate) use others::others;
-pub(crate) use ours::router;
+pub(crate) use ours::{BenchClient, router};
 pub(crate) use ours_grpc::OursGrpc;
 pub(crate) use ours_iroh::OursIroh;
 pub(crate) use ours_memory::OursMemory;

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use blixard_rpc::{Result, Router, Streaming, iroh_service};
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
 use crate::{
     Outcome,
     data::{self, CHUNK_BYTES, SMALL_BYTES},
-    stack::Client,
+    stack::{Client, sum_until},
 };
 
 /// Service that all stacks provide.
@@ -30,6 +30,8 @@ pub(crate) trait Bench {
     async fn ping_pong(&self, items: Streaming<Bytes>) -> Result<Streaming<Bytes>>;
     /// Returns a stream of this number of chunks.
     async fn chunks(&self, count: u64) -> Result<Streaming<Bytes>>;
+    /// Returns the size of each received chunk.
+    async fn pour(&self, chunks: Streaming<Bytes>) -> Result<Streaming<u64>>;
 }
 
 /// Implementation of the service.
@@ -69,6 +71,10 @@ impl Bench for Answers {
         Ok(Streaming::from_iter(
             (0..count).map(|_| data::payload(CHUNK_BYTES)),
         ))
+    }
+
+    async fn pour(&self, chunks: Streaming<Bytes>) -> Result<Streaming<u64>> {
+        Ok(Streaming::new(chunks.map_ok(|it| it.len() as u64)))
     }
 }
 
@@ -111,6 +117,12 @@ impl Client for BenchClient {
         let item = data::item();
         let items = Streaming::from_iter((0..count).map(move |_| item.clone()));
         Ok(Bench::collect(self, items).await?)
+    }
+
+    async fn pour(&self, time: Duration) -> Outcome<u64> {
+        let chunks = Streaming::from_iter(std::iter::repeat(data::payload(CHUNK_BYTES)));
+        let end = tokio::time::sleep(time);
+        sum_until(Bench::pour(self, chunks).await?, end).await
     }
 
     async fn ping_pong(&self, time: Duration) -> Outcome<Vec<Duration>> {

@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{
+    Stream, StreamExt, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
@@ -22,7 +25,7 @@ use crate::{
     Outcome,
     data::{self, CHUNK_BYTES, HUGE_BYTES, SMALL_BYTES},
     net::Net,
-    stack::{Client, Stack},
+    stack::{Client, Stack, sum_until},
     tls::{NAME, Secrets},
 };
 
@@ -41,7 +44,28 @@ mod pb {
 pub(crate) struct Tonic<const TLS: bool>(Endpoint);
 
 impl<const TLS: bool> Tonic<TLS> {
-    fn to(address: &str) -> Outcome<Self> {
+    /// Starts the server, with this HTTP/2 window for each stream instead of the default.
+    pub(crate) fn with_window(net: Net, window_bytes: Option<u32>) -> Outcome<Self> {
+        let secrets = Secrets::shared()?;
+        let incoming = TcpIncoming::bind(net.bind())?.with_nodelay(Some(true));
+        let peer = net.seen(incoming.local_addr()?);
+        // The default of 200 is less than the number of calls in flight.
+        let mut server = Server::builder()
+            .max_concurrent_streams(MAX_CALLS)
+            .initial_stream_window_size(window_bytes)
+            .initial_connection_window_size(window_bytes.map(|it| 2 * it));
+        if TLS {
+            let identity = Identity::from_pem(&secrets.certificate, &secrets.key);
+            server = server.tls_config(ServerTlsConfig::new().identity(identity))?;
+        }
+        let service = BenchServer::new(Answers).max_decoding_message_size(MAX_BYTES);
+        let server = server.add_service(service);
+        tokio::spawn(server.serve_with_incoming(incoming));
+        let scheme = if TLS { "https" } else { "http" };
+        Self::to(&format!("{scheme}://{peer}"))
+    }
+
+    pub(crate) fn to(address: &str) -> Outcome<Self> {
         let endpoint: Endpoint = address.parse()?;
         if !TLS {
             return Ok(Self(endpoint));
@@ -56,20 +80,7 @@ impl<const TLS: bool> Stack for Tonic<TLS> {
     type Client = TonicClient;
 
     async fn start(net: Net) -> Outcome<Self> {
-        let secrets = Secrets::shared()?;
-        let incoming = TcpIncoming::bind(net.bind())?.with_nodelay(Some(true));
-        let peer = net.seen(incoming.local_addr()?);
-        // The default of 200 is less than the number of calls in flight.
-        let mut server = Server::builder().max_concurrent_streams(MAX_CALLS);
-        if TLS {
-            let identity = Identity::from_pem(&secrets.certificate, &secrets.key);
-            server = server.tls_config(ServerTlsConfig::new().identity(identity))?;
-        }
-        let service = BenchServer::new(Answers).max_decoding_message_size(MAX_BYTES);
-        let server = server.add_service(service);
-        tokio::spawn(server.serve_with_incoming(incoming));
-        let scheme = if TLS { "https" } else { "http" };
-        Self::to(&format!("{scheme}://{peer}"))
+        Self::with_window(net, None)
     }
 
     fn address(&self) -> Outcome<String> {
@@ -96,6 +107,7 @@ impl pb::bench_server::Bench for Answers {
     type ItemsStream = Items;
     type ChunksStream = Items;
     type PingPongStream = Items;
+    type PourStream = BoxStream<'static, Result<Count, Status>>;
 
     async fn echo(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         Ok(Response::new(request.into_inner()))
@@ -134,6 +146,16 @@ impl pb::bench_server::Bench for Answers {
             count += u64::from(item.data.len() == SMALL_BYTES);
         }
         Ok(Response::new(Count { count }))
+    }
+
+    async fn pour(
+        &self,
+        request: Request<Streaming<Payload>>,
+    ) -> Result<Response<Self::PourStream>, Status> {
+        let sizes = request.into_inner().map_ok(|it| Count {
+            count: it.data.len() as u64,
+        });
+        Ok(Response::new(sizes.boxed()))
     }
 
     async fn ping_pong(
@@ -192,6 +214,14 @@ impl Client for TonicClient {
     async fn collect(&self, count: u64) -> Outcome<u64> {
         let answer = self.0.clone().collect(items(count)).await?;
         Ok(answer.into_inner().count)
+    }
+
+    async fn pour(&self, time: Duration) -> Outcome<u64> {
+        let (data, end) = (data::payload(CHUNK_BYTES), tokio::time::sleep(time));
+        // tonic keeps sending after the response is dropped.
+        let chunks = stream::repeat(Payload { data }).take_until(tokio::time::sleep(time));
+        let sizes = self.0.clone().pour(chunks).await?.into_inner();
+        sum_until(sizes.map_ok(|it| it.count), end).await
     }
 
     async fn ping_pong(&self, time: Duration) -> Outcome<Vec<Duration>> {

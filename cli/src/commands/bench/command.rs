@@ -109,7 +109,7 @@ impl Bench {
                 .await
                 .map(|method| (schema, method))
         };
-        let limit = self.session.target.connect_timeout + self.session.max_time.unwrap_or_default();
+        let limit = self.session.target.step_timeout() + self.session.max_time.unwrap_or_default();
         let late = |_| {
             Error::failed(
                 "the server has not sent its schema in time; run `blixard doctor` with this target",

@@ -11,7 +11,7 @@ use blixard_rpc::{
 use bytes::Bytes;
 use clap::Args;
 
-use super::{grpc, iroh, report::Report};
+use super::{grpc, iroh, path, report::Report};
 use crate::{
     commands::health::CHECK,
     error::{Exit, Result},
@@ -33,7 +33,7 @@ pub(crate) struct Doctor {
 
 impl Doctor {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
-        let (report, limit) = (Report(output), self.session.target.connect_timeout);
+        let (report, limit) = (Report(output), self.session.target.step_timeout());
         self.session
             .target
             .resolve()
@@ -50,12 +50,14 @@ async fn examine(session: &Session, limit: Duration, report: Report) -> Result<(
             channel,
             connector,
             endpoint,
+            network,
             key_file,
         } => {
             iroh::target(channel.peer(), report);
             let advice = iroh::key(endpoint.id(), key_file.as_deref(), channel.peer(), report)?;
-            iroh::paths(channel.peer(), limit, report).await;
-            iroh::handshake(connector, channel.peer(), report).await?;
+            iroh::paths(channel.peer(), network, limit, report).await;
+            let connection = iroh::handshake(connector, channel.peer(), report).await?;
+            path::examine(&connection, endpoint, channel.peer(), report).await;
             advice
         }
         Transport::Grpc(channel) => {

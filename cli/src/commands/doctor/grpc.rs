@@ -22,8 +22,11 @@ pub(super) async fn examine(
 ) -> Result<()> {
     let peer = channel.peer();
     report.ok("target", peer);
-    if peer.unix_path().is_none() {
-        addresses(peer, limit, report).await?;
+    match peer.proxy() {
+        Err(status) => return Err(report.fail(Exit::Usage, "proxy", status.message())),
+        Ok(Some(proxy)) => report.ok("proxy", format!("calls use {proxy}")),
+        Ok(None) if peer.unix_path().is_none() => addresses(peer, limit, report).await?,
+        Ok(None) => {}
     }
     channel.ready().await.map_err(|status| {
         let options = if peer.is_tls() {

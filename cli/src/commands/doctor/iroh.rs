@@ -3,13 +3,15 @@
 use std::{path::Path, time::Duration};
 
 use blixard_rpc::{
-    Reach, Status,
-    transport::iroh::{ALPN, Endpoint, EndpointAddr, EndpointId, IrohConnector, IrohPeer},
+    NetworkConfig, Reach, Status,
+    transport::iroh::{
+        ALPN, Endpoint, EndpointAddr, EndpointId, IrohConnection, IrohConnector, IrohPeer,
+    },
     wire::VERSION,
 };
 use futures_util::{StreamExt as _, stream};
 use iroh::TransportAddr;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::report::Report;
 use crate::{
@@ -48,19 +50,18 @@ pub(super) fn key(
 }
 
 /// Tries each address and each relay of the ticket.
-pub(super) async fn paths(peer: &IrohPeer, limit: Duration, report: Report) {
+pub(super) async fn paths(
+    peer: &IrohPeer,
+    network: &NetworkConfig,
+    limit: Duration,
+    report: Report,
+) {
     let check = async |path: &TransportAddr| {
-        let (step, name, builder) = match path {
-            TransportAddr::Ip(address) => {
-                ("address", address.to_string(), Reach::Direct.endpoint())
+        let (step, name, reach) = match path {
+            TransportAddr::Ip(address) => ("address", address.to_string(), Reach::Direct),
+            TransportAddr::Relay(url) => {
+                ("relay", url.to_string(), Reach::Relays(vec![url.clone()]))
             }
-            TransportAddr::Relay(url) => (
-                "relay",
-                url.to_string(),
-                Reach::Relays(vec![url.clone()])
-                    .endpoint()
-                    .clear_ip_transports(),
-            ),
             _ => {
                 return report.warn(
                     "address",
@@ -68,6 +69,18 @@ pub(super) async fn paths(peer: &IrohPeer, limit: Duration, report: Report) {
                 );
             }
         };
+        let is_public = Reach::of(peer.address()) == Reach::Internet;
+        // The token is not meant for public relays.
+        let network = if is_public {
+            NetworkConfig::new()
+        } else {
+            network.clone()
+        }
+        .reach(reach);
+        let mut builder = network.endpoint();
+        if path.is_relay() {
+            builder = builder.clear_ip_transports();
+        }
         // An endpoint remembers the paths to a key, so each check needs its own.
         let endpoint = match builder.bind().await {
             Ok(endpoint) => endpoint,
@@ -75,8 +88,9 @@ pub(super) async fn paths(peer: &IrohPeer, limit: Duration, report: Report) {
                 return report.warn(step, format!("{name}: cannot open a socket: {error:#}"));
             }
         };
-        match problem(&endpoint, peer.id(), path, limit).await {
+        match problem(&endpoint, &network, peer.id(), path, limit).await {
             None => report.ok(step, format!("{name} reaches the peer")),
+            Some(problem) if problem.contains(&name) => report.warn(step, problem),
             Some(problem) => report.warn(step, format!("{name}: {problem}")),
         }
         tokio::spawn(async move { endpoint.close().await });
@@ -92,21 +106,28 @@ pub(super) async fn paths(peer: &IrohPeer, limit: Duration, report: Report) {
 
 async fn problem(
     endpoint: &Endpoint,
+    network: &NetworkConfig,
     id: EndpointId,
     path: &TransportAddr,
-    limit: Duration,
+    mut limit: Duration,
 ) -> Option<String> {
-    if path.is_relay() && timeout(limit, endpoint.online()).await.is_err() {
-        return Some(
-            "the relay does not answer; check that it runs, and that this machine may reach it"
-                .to_owned(),
-        );
+    if let TransportAddr::Relay(relay) = path {
+        let began = Instant::now();
+        match timeout(2 * limit, network.check_relay(endpoint, relay)).await {
+            // The endpoint needs as long for its own connection to the relay.
+            Ok(Ok(())) => limit += began.elapsed(),
+            Ok(Err(status)) => return Some(status.message().to_owned()),
+            Err(_) => return Some(
+                "the relay does not answer; check that it runs, and that this machine may reach it"
+                    .to_owned(),
+            ),
+        }
     }
     let connector = IrohConnector::new(endpoint.clone()).connect_timeout(2 * limit);
     match timeout(limit, connector.dial(EndpointAddr::from_parts(id, [path.clone()]))).await {
         Ok(dialled) => dialled.err().filter(|status| !is_other_protocol(status)).map(|status| reason(&status).to_owned()),
         Err(_) if path.is_relay() => Some("the relay works, but the peer is not connected to it; start the server".to_owned()),
-        Err(_) => Some("no answer; the server is down or in another network, or a firewall drops UDP to this port".to_owned()),
+        Err(_) => Some("no answer; the server is down, behind NAT or in another network, or a firewall drops UDP to this port".to_owned()),
     }
 }
 
@@ -114,7 +135,7 @@ pub(super) async fn handshake(
     connector: &IrohConnector,
     peer: &IrohPeer,
     report: Report,
-) -> Result<()> {
+) -> Result<IrohConnection> {
     let alpn = ALPN.escape_ascii();
     let connection = connector.dial(peer.clone()).await.map_err(|status| {
         if is_other_protocol(&status) {
@@ -144,7 +165,7 @@ pub(super) async fn handshake(
         )
     })?;
     report.ok("protocol", format!("version {VERSION}"));
-    Ok(())
+    Ok(connection)
 }
 
 /// Returns the message without the key of the peer, which the report has shown already.

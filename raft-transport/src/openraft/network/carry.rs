@@ -47,6 +47,11 @@ pub trait Carry: Clone + Send + Sync + 'static {
         let _ = (to, class);
         false
     }
+
+    /// Returns the time that a distant member may take to open a stream of append requests.
+    fn patience(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 impl Carry for Transport {
@@ -101,6 +106,10 @@ impl Carry for Transport {
     fn is_down(&self, to: MemberId, class: Class) -> bool {
         self.peer(to)
             .is_some_and(|peer| peer.standing(class) == Standing::Down)
+    }
+
+    fn patience(&self) -> Duration {
+        self.config().election_timeout * 2
     }
 }
 

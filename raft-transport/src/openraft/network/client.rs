@@ -157,7 +157,8 @@ where
         message: &impl Encode,
         option: &RPCOption,
     ) -> Result<A, RPCError<C>> {
-        let within = option.soft_ttl();
+        // The engine drops the call at the hard limit. Until shortly before, a late answer counts.
+        let within = option.hard_ttl() * 15 / 16;
         let answer = async {
             let message = self.seal(term, message)?;
             let answer = self.carry.ask(self.to, ask, message, within).await?;
@@ -284,6 +285,8 @@ where
             return stream_append_sequential(self, input, option);
         }
         async move {
+            // The engine passes its heartbeat interval, but does not enforce it here.
+            let open_timeout = option.soft_ttl().max(self.carry.patience());
             let appends = Appends {
                 client: self,
                 input: Some(input),
@@ -291,7 +294,7 @@ where
                 stream: None,
                 sent: VecDeque::new(),
                 sent_bytes: 0,
-                open_timeout: option.soft_ttl(),
+                open_timeout,
             };
             let answers = futures_util::stream::unfold(Some(appends), |appends| async move {
                 let mut appends = appends?;

@@ -72,6 +72,17 @@ impl<L: Link> Connection<L> {
         self.state().wait_for_refusal().await
     }
 
+    /// Resolves when a pool should use another connection: this one is retired, or its server was
+    /// silent for some seconds.
+    #[cfg(feature = "iroh")]
+    pub(crate) async fn unfit(&self) -> Status {
+        tokio::select! {
+            biased;
+            status = self.retired() => status,
+            status = self.state().wait_for_suspicion() => status,
+        }
+    }
+
     /// Resolves when the connection is closed, with the reason.
     pub async fn closed(&self) -> Status {
         self.state().wait_for_close().await;

@@ -10,29 +10,36 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 
-use crate::{link::ping::ping_number, wire::RequestId};
+use crate::{
+    link::{ping::ping_number, silence::MAX_SILENCE},
+    wire::RequestId,
+};
 
 /// Settings for detecting a server that has failed.
 ///
-/// A change of the client's own network suspends the detection for at least 7 seconds, and until a packet has arrived since the change.
-/// A device that moves from Wi-Fi to a cellular network cannot send or receive for some seconds, although the server is alive. Over iroh
-/// the connection then lasts for as long as QUIC's idle timeout allows (`transport::iroh::ROAMING_TIMEOUT`).
+/// A server that is silent for 3.5 seconds is suspected: pools send no further calls on its
+/// connection. Calls in flight continue until [`timeout`](Self::timeout), because an outage looks
+/// the same. They end sooner if the server is known to have exited or restarted.
+///
+/// A change of the client's own network suspends the timeout for at least 7 seconds, and until a
+/// packet has arrived since the change. QUIC's idle timeout applies in any case
+/// (`transport::iroh::ROAMING_TIMEOUT`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessConfig {
     /// Interval of the pings while calls wait for the server.
     pub interval: Duration,
-    /// Time without any packet from the server after which an unanswered ping means that the server has failed.
+    /// Time without any packet from the server after which the connection is closed.
     ///
-    /// Over iroh a value above `transport::iroh::IDLE_TIMEOUT` also allows a connection without calls to be silent for that long.
+    /// Over iroh, a connection without calls may be silent for at least `transport::iroh::IDLE_TIMEOUT`.
     pub timeout: Duration,
 }
 
 impl Default for LivenessConfig {
-    /// Pings every second with a timeout of 3 seconds. A killed peer is detected within 4 seconds.
+    /// Pings every second, and closes the connection after 75 seconds of silence.
     fn default() -> Self {
         Self {
             interval: Duration::from_secs(1),
-            timeout: Duration::from_secs(3),
+            timeout: MAX_SILENCE,
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Task that checks whether the server is alive, and closes the connection if it is not.
 //!
-//! While calls wait, the task sends a Ping at intervals and expects a Pong. Independently of calls it detects a server from which no packet
-//! arrives.
+//! While calls wait, the task sends a Ping at intervals and expects a Pong. Independently of calls it detects a server that is silent.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
@@ -17,7 +16,7 @@ use crate::{
         lane::Wake,
         limits::MAX_LANES,
         ping::{KEEP_ALIVE_ID, ping_id, put_ping},
-        silence,
+        silence::{self, MAX_SILENCE},
     },
     method::Priority,
     status::Status,
@@ -25,6 +24,9 @@ use crate::{
 
 /// Number of timeouts after which a Ping has failed although the server still acknowledges packets.
 const MAX_TIMEOUTS: u32 = 10;
+
+/// Maximum time after which an unanswered Ping is sent again.
+const RESEND_AFTER: Duration = Duration::from_secs(3);
 
 /// Delay of a timer that shows that this process is overloaded. A missing Pong is then no evidence that the server has failed.
 const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
@@ -75,11 +77,21 @@ impl<L: Link> Drop for FailOnDrop<L> {
     }
 }
 
-/// Waits until no packet has arrived from the server for too long, whether or not calls are in flight.
+/// Waits until the server is lost, whether or not calls are in flight.
 async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
-    let timeout = state.liveness.config.timeout;
-    let silent = silence::silent(&state.link, timeout, |silence| {
+    let (link, timeout) = (&state.link, state.liveness.config.timeout);
+    // Calls need both directions, and only an acknowledgement proves that the server receives packets.
+    let counters = || (link.acknowledged(), link.packets().received);
+    let (mut before, mut times) = (counters(), 0);
+    let heard = move || {
+        let now = counters();
+        times += u64::from(now.0 != before.0 || now.1 != before.1 && !state.is_busy());
+        before = now;
+        times
+    };
+    let (calls_wait, watched) = watch::channel(false);
+    let silent = silence::silent(link, timeout, heard, |silence| {
         state.liveness.set_roaming(silence.is_roaming());
         if silence.has_returned() {
             lanes.replace();
@@ -89,12 +101,36 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
             lane.outbox
                 .put(Wake::Now, |out| put_ping(out, KEEP_ALIVE_ID));
         }
+        if silence.is_suspect() {
+            state.suspect(silence.length());
+        }
+        let now = silence.has_missed_probe() && state.is_busy();
+        calls_wait.send_if_modified(|before| mem::replace(before, now) != now);
     });
-    let silent = silent.await;
-    Status::unavailable(format!(
-        "no data has arrived from {} for {silent:?}: it is down, frozen or unreachable (`LivenessConfig::timeout` sets this limit)",
-        state.link.peer(),
-    ))
+    let lost = tokio::select! {
+        silent = silent => Some(silent),
+        () = restarted(link, watched) => None,
+    };
+    let peer = link.peer();
+    Status::unavailable(match lost {
+        None => format!("{peer} has restarted, and no longer knows the connection"),
+        Some(silent) if silent < timeout => format!("{peer} has exited: its port is closed"),
+        Some(silent) => format!(
+            "no data has arrived from {peer} for {silent:?}: it is down, frozen or unreachable (`LivenessConfig::timeout` sets this limit)"
+        ),
+    })
+}
+
+/// Resolves when the server is found to have restarted. Checks only while calls wait for a silent server.
+async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
+    while calls_wait.wait_for(|wait| *wait).await.is_ok() {
+        tokio::select! {
+            // Boxed, because the future is large and rarely needed.
+            () = Box::pin(link.restarted()) => return,
+            _ = calls_wait.changed() => {}
+        }
+    }
+    std::future::pending().await
 }
 
 /// Sends pings while calls are in flight, until the server fails to answer one.
@@ -134,17 +170,22 @@ pub(super) async fn ping_once<L: Link>(lanes: &Lanes<L>) -> Result<Duration, Sta
 /// Sends a Ping and waits for the Pong. Returns the time waited if the server has failed.
 ///
 /// A server that acknowledges packets is alive: it may be overloaded, or the connection may be so full that the Pong is delayed. Such a
-/// server has [`MAX_TIMEOUTS`] times as long, and so has any server after a change of this side's network. The Ping is sent again after each
-/// timeout, because the server needs a packet to acknowledge and because the lane may have been replaced.
+/// server has [`MAX_TIMEOUTS`] times a configured timeout, and so has any server after a change of this side's network. The Ping
+/// is sent again at intervals, because the server needs a packet to acknowledge and because the lane may have been replaced.
 async fn wait_for_pong<L: Link>(
     lanes: &Lanes<L>,
     pongs: &mut watch::Receiver<u64>,
     number: u64,
 ) -> Option<Duration> {
     let state = &lanes.state;
-    let max_wait = state.liveness.config.timeout;
-    let mut waited = Duration::ZERO;
-    for _ in 0..MAX_TIMEOUTS {
+    let max_silence = state.liveness.config.timeout;
+    let limit = match max_silence {
+        MAX_SILENCE => MAX_SILENCE,
+        configured => configured.saturating_mul(MAX_TIMEOUTS),
+    };
+    let (mut waited, mut silent) = (Duration::ZERO, Duration::ZERO);
+    while waited < limit && silent < max_silence {
+        let max_wait = RESEND_AFTER.min(max_silence - silent);
         let acknowledged = state.link.acknowledged();
         // The lane of the highest priority is not delayed by any number of other calls.
         let lane = lanes.get(Priority::Critical);
@@ -161,7 +202,9 @@ async fn wait_for_pong<L: Link>(
         // If timers are late, this process is overloaded and may not have read the Pong.
         let is_overloaded = began.elapsed() > max_wait + OVERLOAD_DELAY;
         if state.link.acknowledged() == acknowledged && !is_roaming && !is_overloaded {
-            break;
+            silent += max_wait;
+        } else {
+            silent = Duration::ZERO;
         }
     }
     Some(waited)

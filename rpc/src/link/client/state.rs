@@ -22,12 +22,14 @@ use super::{
 };
 use crate::{
     call::{Method, Request},
+    dispatch::Silent,
     link::{
         budget::Budget,
         io::{Broken, CloseCode, Link, UNKNOWN_PEER_CODE},
         lane::Outbox,
         limits::DEFAULT_MAX_CALLS,
         services::RemoteServices,
+        silence::while_heard,
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
     },
     padded::Padded,
@@ -41,6 +43,9 @@ const LAST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum time that a call encoded as postcard waits for the hello of a new connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time from the beginning of a silence in which the new calls of a pool wait for a new connection.
+const MAX_OUTAGE: Duration = Duration::from_secs(40);
 
 /// Send queue and calls of a lane.
 pub(super) type LaneOutbox<L> = Outbox<Calls<FrameReader<<L as Link>::Recv>>>;
@@ -63,7 +68,9 @@ pub(super) struct State<L: Link> {
     draining: AtomicBool,
     /// Status of further calls, once the connection is closed.
     closed: OnceLock<Status>,
-    /// Notified when `closed` or `draining` changes.
+    /// Status for pools, once the server was suspected. The connection itself still takes calls.
+    suspected: OnceLock<Status>,
+    /// Notified when `closed`, `draining` or `suspected` changes.
     on_end: Notify,
     /// Number of tasks that read responses.
     readers: watch::Sender<usize>,
@@ -73,7 +80,7 @@ impl<L: Link> State<L> {
     pub(super) fn new(link: L, config: LivenessConfig) -> Self {
         Self {
             // The streams in this budget carry the responses to calls of this side.
-            budget: Budget::new({
+            budget: Budget::new(link.spare_streams(), {
                 let link = link.clone();
                 move |streams| link.make_room(streams)
             }),
@@ -87,6 +94,7 @@ impl<L: Link> State<L> {
             on_hello: watch::Sender::new(false),
             draining: AtomicBool::new(false),
             closed: OnceLock::new(),
+            suspected: OnceLock::new(),
             on_end: Notify::new(),
             readers: watch::Sender::new(0),
         }
@@ -184,11 +192,12 @@ impl<L: Link> State<L> {
             return Ok(());
         }
         let mut on_hello = self.on_hello.subscribe();
-        let arrived = timeout(HELLO_TIMEOUT, on_hello.wait_for(|arrived| *arrived)).await;
+        let arrived = async { drop(on_hello.wait_for(|arrived| *arrived).await) };
+        let arrived = while_heard(&self.link, HELLO_TIMEOUT, arrived).await;
         match (arrived, self.closed.get()) {
             (_, Some(status)) => Err(status.clone().with_not_accepted()),
-            (Ok(_), None) => Ok(()),
-            (Err(_), None) => Err(Status::unavailable(format!(
+            (Some(()), None) => Ok(()),
+            (None, None) => Err(Status::unavailable(format!(
                 "{} sent no hello within {HELLO_TIMEOUT:?}: is it a server of this protocol?",
                 self.link.peer()
             ))
@@ -209,6 +218,24 @@ impl<L: Link> State<L> {
             None => None,
         })
         .await
+    }
+
+    /// Records that the server has been silent for this time.
+    pub(super) fn suspect(&self, silent: Duration) {
+        self.suspected.get_or_init(|| {
+            let peer = self.link.peer();
+            tracing::info!(%peer, ?silent, "the server is silent; calls in flight wait for it");
+            let patience = self.liveness.config.timeout.min(MAX_OUTAGE);
+            let until = Instant::now() + patience.saturating_sub(silent);
+            Status::unavailable(format!("{peer} is silent")).with_source(Silent { until })
+        });
+        self.on_end.notify_waiters();
+    }
+
+    /// Waits until the server is suspected, and returns the reason.
+    #[cfg(feature = "iroh")]
+    pub(super) async fn wait_for_suspicion(&self) -> Status {
+        self.wait_until(|| self.suspected.get().cloned()).await
     }
 
     /// Waits until `condition` returns a value. The condition is checked whenever `on_end` is notified.

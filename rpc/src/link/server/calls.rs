@@ -26,7 +26,8 @@ pub struct Limits {
     /// The server announces this limit, and clients wait before they exceed it. A client that ignores the limit receives
     /// `RESOURCE_EXHAUSTED` at about twice as many calls.
     pub max_calls: u32,
-    /// Maximum time between the opening of a stream and its first complete frame.
+    /// Maximum time between the opening of a stream and its first complete frame. Up to 75 seconds
+    /// in which the client is silent do not count.
     pub first_frame: Duration,
 }
 

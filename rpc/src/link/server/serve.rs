@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
     task::JoinSet,
-    time::{sleep, sleep_until, timeout},
+    time::{sleep, sleep_until},
 };
 
 use super::{
@@ -91,7 +91,8 @@ pub async fn serve<L: Link, D: Dispatch>(
 
 /// Closes the connection of a client that is silent for too long.
 async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
-    let silent = silence::silent(&state.link, Duration::ZERO, |silence| {
+    let heard = || state.link.packets().received;
+    let silent = silence::silent(&state.link, Duration::ZERO, heard, |silence| {
         if silence.needs_probe() {
             probe(&state);
         }
@@ -161,9 +162,9 @@ async fn serve_stream<L: Link, D: Dispatch>(
     recv: L::Recv,
 ) {
     let mut reader = FrameReader::new(recv, state.budget.clone());
-    let first = timeout(state.limits.first_frame, reader.frame()).await;
+    let first = silence::while_heard(&state.link, state.limits.first_frame, reader.frame()).await;
     let error = match first {
-        Ok(Ok(Some((header, payload)))) => match header.kind {
+        Some(Ok(Some((header, payload)))) => match header.kind {
             FrameType::Request => {
                 // Boxed, because the future of a lane exists for as long as the connection and would otherwise have the size of both.
                 let call = stream::serve(state, send, reader, header, payload);
@@ -182,9 +183,9 @@ async fn serve_stream<L: Link, D: Dispatch>(
             }
             _ => ReadError::Wire(WireError::Unexpected("first frame of a stream")),
         },
-        Ok(Ok(None)) => ReadError::Wire(WireError::Truncated),
-        Ok(Err(error)) => error,
-        Err(_) => {
+        Some(Ok(None)) => ReadError::Wire(WireError::Truncated),
+        Some(Err(error)) => error,
+        None => {
             tracing::debug!(peer = %state.link.peer(), "a stream was opened and left silent");
             reader.stop(StreamCode::Protocol);
             send.reset(StreamCode::Protocol);

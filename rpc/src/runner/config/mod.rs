@@ -3,6 +3,8 @@
 mod error;
 mod grpc;
 mod key;
+#[cfg(feature = "iroh")]
+mod network;
 mod section;
 mod settings;
 #[cfg(any(feature = "iroh", feature = "grpc"))]

@@ -166,6 +166,10 @@ impl<'m> Section<'m> {
     pub(super) fn finish(mut self) {
         for (key, node) in std::mem::take(&mut self.tree) {
             let (origin, what) = match node {
+                // The value may be a secret that belongs into a file.
+                Node::Setting(setting) if key.ends_with("token") => {
+                    (setting.origin, self.key(&key))
+                }
                 Node::Setting(setting) => {
                     let what = format!("{} = {}", self.key(&key), setting.shown);
                     (setting.origin, what)

@@ -14,6 +14,8 @@ use super::{
     tree::{self, Tree},
 };
 use crate::runner::{Carry, DualConfig, MigrationStrategy, Mode, Prefer, Transport};
+#[cfg(feature = "iroh")]
+use crate::transport::iroh::{NetworkConfig, Reach};
 
 /// Configuration of a [`ServiceRunner`](crate::runner::ServiceRunner) and a [`DualChannel`](crate::runner::DualChannel), read from a TOML
 /// file and from environment variables.
@@ -86,6 +88,48 @@ impl RunnerConfig {
         prefix: &str,
         own: &[&str],
     ) -> Result<Self, ConfigError> {
+        Self::load_with(file, prefix, own, relays)
+    }
+
+    /// Reads a file like [`load_beside`](Self::load_beside), with these further keys. Create the
+    /// endpoint with [`IrohSettings::builder_with`], and serve it with [`runner_on`](Self::runner_on).
+    ///
+    /// ```toml
+    /// [iroh]
+    /// relays = ["https://relay.example.org"]  # or "n0" or "none"
+    /// relay_ca_file = "relay-ca.pem"          # authorities of the relays, in addition to those of the system
+    /// relay_token_file = "relay-token"
+    /// congestion = "auto"                     # or "cubic", "bbr" or "bbr3"
+    /// ping_interval = "1s"
+    /// max_silence = "75s"                     # time after which the connection to a silent peer is closed
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the same errors as [`load`](Self::load), also for files that cannot be used.
+    #[cfg(feature = "iroh")]
+    pub fn load_with_network(
+        file: Option<&Path>,
+        prefix: &str,
+        own: &[&str],
+    ) -> Result<(Self, NetworkConfig), ConfigError> {
+        let mut network = NetworkConfig::new();
+        let config = Self::load_with(file, prefix, own, |section| {
+            network = super::network::network(section);
+            match network.reach {
+                Some(Reach::Internet) => Relays::N0,
+                _ => Relays::None,
+            }
+        })?;
+        Ok((config, network))
+    }
+
+    /// `relays` takes the keys of the section `iroh` that say how peers are reached.
+    fn load_with(
+        file: Option<&Path>,
+        prefix: &str,
+        own: &[&str],
+        relays: impl FnOnce(&mut Section<'_>) -> Relays,
+    ) -> Result<Self, ConfigError> {
         let mut tree = match file {
             Some(path) => {
                 let name = path.display().to_string();
@@ -102,7 +146,7 @@ impl RunnerConfig {
             let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
             (text(name), text(value))
         });
-        Self::of(tree, prefix, variables)
+        Self::of(tree, prefix, variables, relays)
     }
 
     /// Parses a TOML document, and applies those of the given variables that have the prefix.
@@ -114,17 +158,18 @@ impl RunnerConfig {
         prefix: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        Self::of(tree::read(source, "line")?, prefix, variables)
+        Self::of(tree::read(source, "line")?, prefix, variables, relays)
     }
 
     fn of(
         mut tree: Tree,
         prefix: &str,
         variables: impl IntoIterator<Item = (String, String)>,
+        relays: impl FnOnce(&mut Section<'_>) -> Relays,
     ) -> Result<Self, ConfigError> {
         tree::overlay(&mut tree, prefix, variables)?;
         let mistakes = Mistakes::default();
-        let config = read(tree, &mistakes);
+        let config = read(tree, &mistakes, relays);
         mistakes.none()?;
         Ok(config)
     }
@@ -137,7 +182,11 @@ const MODES: [(&str, Mode); 3] = [
 ];
 
 /// Reads the configuration. The result is meaningful only if there are no mistakes.
-fn read(tree: Tree, mistakes: &Mistakes) -> RunnerConfig {
+fn read(
+    tree: Tree,
+    mistakes: &Mistakes,
+    relays: impl FnOnce(&mut Section<'_>) -> Relays,
+) -> RunnerConfig {
     let mut root = Section::new(tree, mistakes);
     let mode = if root.has("mode") {
         root.one_of("mode", &MODES)
@@ -149,7 +198,7 @@ fn read(tree: Tree, mistakes: &Mistakes) -> RunnerConfig {
     let shutdown_grace = root
         .duration("shutdown_grace")
         .unwrap_or(Duration::from_secs(10));
-    let iroh = iroh(root.section("iroh"));
+    let iroh = iroh(root.section("iroh"), relays);
     // If the mode is invalid, it is not known whether gRPC is served. Missing gRPC settings are not reported then.
     let is_served = mode.is_some_and(|mode| mode.serves(Transport::Grpc));
     let grpc = grpc(root.section("grpc"), is_served);
@@ -167,16 +216,19 @@ fn read(tree: Tree, mistakes: &Mistakes) -> RunnerConfig {
     }
 }
 
-fn iroh(mut section: Section<'_>) -> IrohSettings {
+fn iroh(mut section: Section<'_>, relays: impl FnOnce(&mut Section<'_>) -> Relays) -> IrohSettings {
     let settings = IrohSettings {
         bind: section.parsed("bind", ADDRESS),
         secret_key_file: section.parsed("secret_key_file", FILE),
-        relays: section
-            .one_of("relays", &[("n0", Relays::N0), ("none", Relays::None)])
-            .unwrap_or_default(),
+        relays: relays(&mut section),
     };
     section.finish();
     settings
+}
+
+fn relays(section: &mut Section<'_>) -> Relays {
+    let relays = section.one_of("relays", &[("n0", Relays::N0), ("none", Relays::None)]);
+    relays.unwrap_or_default()
 }
 
 fn migration(mut section: Section<'_>) -> MigrationStrategy {

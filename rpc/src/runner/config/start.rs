@@ -14,7 +14,7 @@ use crate::key_file;
 use crate::transport::grpc::{GrpcConfig, GrpcServer, KeepAlive, bind};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{
-    ALPN, Builder, Endpoint, IrohServer, SecretKey, explain_bind, presets, transport_config,
+    ALPN, Builder, Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, explain_bind,
 };
 use crate::{
     runner::{Migration, ServiceRunner, Transport, service_runner::mistake},
@@ -31,7 +31,10 @@ impl RunnerConfig {
         let runner = self.checked(router)?;
         #[cfg(feature = "iroh")]
         let runner = if self.mode.serves(Transport::Iroh) {
-            runner.iroh(self.iroh.bind().await?, IrohServer::new)
+            let network = self.iroh.network();
+            runner.iroh(self.iroh.bind().await?, |router| {
+                IrohServer::new(router).network(network)
+            })
         } else {
             runner
         };
@@ -98,6 +101,21 @@ impl IrohSettings {
     /// # Errors
     /// Fails if the key cannot be read, or if the address is not suitable for binding.
     pub fn builder(&self) -> Result<Builder, ConfigError> {
+        self.builder_with(&self.network())
+    }
+
+    fn network(&self) -> NetworkConfig {
+        NetworkConfig::new().reach(match self.relays {
+            Relays::N0 => Reach::Internet,
+            Relays::None => Reach::Direct,
+        })
+    }
+
+    /// Same as [`builder`](Self::builder), but `network` takes the place of [`relays`](Self::relays).
+    ///
+    /// # Errors
+    /// Fails if the key cannot be read, or if the address is not suitable for binding.
+    pub fn builder_with(&self, network: &NetworkConfig) -> Result<Builder, ConfigError> {
         let key = match &self.secret_key_file {
             Some(path) => {
                 let text = read("iroh.secret_key_file", path)?;
@@ -108,14 +126,10 @@ impl IrohSettings {
             }
             None => SecretKey::generate(),
         };
-        let builder = match self.relays {
-            Relays::N0 => Endpoint::builder(presets::N0),
-            Relays::None => Endpoint::builder(presets::Minimal),
-        };
-        let builder = builder
+        let builder = network
+            .endpoint()
             .secret_key(key)
-            .alpns(vec![ALPN.to_vec()])
-            .transport_config(transport_config());
+            .alpns(vec![ALPN.to_vec()]);
         let Some(address) = self.bind else {
             return Ok(builder);
         };

@@ -80,6 +80,12 @@ fn section(table: &DeTable<'_>, source: &str, file: &str) -> Tree {
             DeValue::String(text) => text.to_string(),
             DeValue::Integer(number) if number.radix() == 10 => number.as_str().to_owned(),
             DeValue::Boolean(value) => value.to_string(),
+            DeValue::Array(items) if !items.is_empty() => {
+                let texts: Option<Vec<_>> = items.iter().map(|it| it.get_ref().as_str()).collect();
+                // Only lists of URLs are settings. Any other list remains a mistake.
+                let urls = texts.filter(|all| all.iter().all(|it| it.contains("://")));
+                urls.map_or_else(|| written(value, source), |urls| urls.join(","))
+            }
             _ => written(value, source),
         };
         Node::Setting(Setting {

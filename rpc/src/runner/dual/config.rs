@@ -10,7 +10,7 @@ pub struct DualConfig {
     /// Time after which a side is probed if it has sent nothing while calls wait for it.
     pub silence: Duration,
     /// Maximum time that a side may take to answer a probe. If earlier probes were answered faster, the timeout is a multiple of their
-    /// response times, but at least 200 ms. A dead side is detected after this time and [`silence`](Self::silence).
+    /// response times, but at least 200 ms. If both sides are slow, it grows to twice the response time of the faster side. A dead side is detected after this time and [`silence`](Self::silence).
     pub probe_timeout: Duration,
     /// Interval between the probes of a side that is away. With the adaptive preference, also the interval at which both sides are
     /// measured.

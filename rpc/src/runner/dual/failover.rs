@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::state::{ChannelState, Route};
 use crate::{
-    call::{Method, Policy, Request, Response},
+    call::{Method, Policy, Recall, Request, Response},
     code::Code,
     dispatch::Dispatch,
     runner::{
@@ -26,6 +26,8 @@ pub(super) struct Failover<'a, I: Dispatch, G: Dispatch> {
     attempts: u32,
     /// Whether the call has left the first side because that side went silent.
     was_silent: bool,
+    /// Whether the first side has given the call back unsent.
+    was_recalled: bool,
     /// Side of the next attempt, and the status that has caused it.
     next: Option<(Transport, Status)>,
     /// Side and status of the attempt before the current one.
@@ -48,6 +50,7 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
             method,
             attempts: 0,
             was_silent: false,
+            was_recalled: false,
             next: None,
             previous: None,
             restart_time,
@@ -87,9 +90,11 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
             self.report(status);
             return None;
         };
-        let has_moved =
-            to == *side && revision(before).is_some_and(|it| revision(status) > Some(it));
-        (has_moved && self.attempts < MAX_ATTEMPTS).then(|| self.follow(to))
+        let has_moved = revision(before).is_some_and(|it| revision(status) > Some(it));
+        // The first side may only be slow, and it is the only one that carries the service.
+        let was_abandoned = self.attempts == 2 && (self.was_silent || self.was_recalled);
+        (to == *side && (has_moved || was_abandoned) && self.attempts < MAX_ATTEMPTS)
+            .then(|| self.follow(to))
     }
 
     /// Returns whether the call waits for a restart. Meanwhile, one side can be closed while the
@@ -142,6 +147,7 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
                 return Err(Status::unavailable("it no longer answers"));
             }
         };
+        self.was_recalled |= is_first && result.as_ref().is_err_and(Recall::has_caused);
         if is_sign_of_life(&result) {
             waiting.answered();
         }

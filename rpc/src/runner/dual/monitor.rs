@@ -80,7 +80,7 @@ async fn probe_side<I: Dispatch, G: Dispatch>(
     number: u64,
 ) {
     let timeout = channel.config.probe_timeout;
-    // The switch decides when a probe has timed out. The call itself has a longer deadline, so that it does not end first.
+    // The switch decides when a probe has timed out. The call itself has a longer deadline, because a late answer shows the distance.
     let side = Side(Arc::clone(&channel), transport);
     match probe::check_health(side, timeout + PROBE_GRACE).await {
         Some(result) => channel.finish_probe(transport, number, result),
@@ -88,7 +88,7 @@ async fn probe_side<I: Dispatch, G: Dispatch>(
     }
 }
 
-const PROBE_GRACE: Duration = Duration::from_millis(500);
+const PROBE_GRACE: Duration = Duration::from_secs(5);
 
 /// One side of a channel, used for probes.
 struct Side<I, G>(Arc<ChannelState<I, G>>, Transport);

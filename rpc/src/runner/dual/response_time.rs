@@ -53,6 +53,10 @@ impl ResponseTime {
         )
     }
 
+    pub(super) fn usual(&self) -> Option<Duration> {
+        self.0.as_ref().map(|it| it.smoothed)
+    }
+
     /// Returns the timeout for an answer, which is at most `max`.
     pub(super) fn timeout(&self, max: Duration) -> Duration {
         match &self.0 {

@@ -126,7 +126,6 @@ impl Side {
         self.latency
     }
 
-    #[cfg(test)]
     pub(super) const fn response_time(&self) -> &ResponseTime {
         &self.response_time
     }
@@ -170,8 +169,13 @@ impl Side {
 
     // Probes.
 
-    /// Starts a probe if one is due, and returns its number.
-    pub(super) fn start_probe(&mut self, config: &DualConfig, reading: &Reading) -> Option<u64> {
+    /// Starts a probe if one is due, and returns its number. The probe may take at least `min_timeout`.
+    pub(super) fn start_probe(
+        &mut self,
+        config: &DualConfig,
+        reading: &Reading,
+        min_timeout: Duration,
+    ) -> Option<u64> {
         if self.probe.is_some() {
             return None;
         }
@@ -185,17 +189,18 @@ impl Side {
         }
         // Otherwise the answer includes the time to connect.
         let timed = self.is_up();
+        let timeout = if timed {
+            self.response_time.timeout(config.probe_timeout)
+        } else {
+            config.probe_timeout
+        };
         self.probes_sent += 1;
         self.last_probe = Some(reading.now);
         self.probe = Some(Probe {
             number: self.probes_sent,
             sent_at: reading.now,
             sent_active: reading.active,
-            timeout: if timed {
-                self.response_time.timeout(config.probe_timeout)
-            } else {
-                config.probe_timeout
-            },
+            timeout: timeout.max(min_timeout),
             timed,
         });
         Some(self.probes_sent)

@@ -176,9 +176,15 @@ impl Switch {
             self.expire_probe(transport, &reading, random);
         }
         let config = self.config;
+        // The faster side shows how far away the server is. Distance is no fault of a side.
+        let usual = self
+            .sides
+            .iter()
+            .filter_map(|it| it.response_time().usual());
+        let min_timeout = usual.min().unwrap_or_default() * 2;
         for transport in Transport::ALL {
             let side = self.side_mut(transport);
-            actions.probe[transport.index()] = side.start_probe(&config, &reading);
+            actions.probe[transport.index()] = side.start_probe(&config, &reading, min_timeout);
             // The next tick must not be later than the timeout of a probe.
             let expires = side
                 .probe_expires_in(&reading)

@@ -11,7 +11,7 @@ use std::{
 
 use iroh::{
     Endpoint, EndpointId,
-    endpoint::{Connection, Incoming, VarInt},
+    endpoint::{Connection, Incoming, ServerConfig, VarInt},
     protocol::{AcceptError, DynProtocolHandler, ProtocolHandler},
 };
 use tokio::{
@@ -22,9 +22,10 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    ALPN,
+    config::{ALPN, FAR_ALPN},
     connect::IrohPeer,
     link::IrohLink,
+    network::{Distance, NetworkConfig},
     quotas::{Quotas, Share},
 };
 use crate::{
@@ -71,7 +72,7 @@ impl Default for AcceptConfig {
 ///
 /// [`IrohServer::spawn`] serves on an endpoint of its own. To share an endpoint with other protocols, register the server as a handler of
 /// iroh's router: `iroh::protocol::Router::builder(endpoint).accept(ALPN, server).spawn()`. The server sets the streams and windows of its
-/// connections as calls need them. To detect dead peers within seconds, create the endpoint with
+/// connections as calls need them. To let calls survive outages, create the endpoint with
 /// [`transport_config`](super::transport_config).
 #[derive(Clone)]
 pub struct IrohServer(Arc<Inner>);
@@ -82,6 +83,7 @@ struct Inner {
     others: Vec<Other>,
     config: AcceptConfig,
     max_silence: Option<Duration>,
+    network: Option<NetworkConfig>,
     quotas: Quotas,
     /// Limits the number of connections that wait for another connection to end.
     waiting: Semaphore,
@@ -130,6 +132,7 @@ impl IrohServer {
             unknown_to_others: Semaphore::new(MAX_UNKNOWN_CONNECTIONS),
             config,
             max_silence: None,
+            network: None,
             others: Vec::new(),
             shares: Mutex::default(),
             place_returned: Notify::new(),
@@ -142,9 +145,9 @@ impl IrohServer {
     /// Sets the maximum time for which a client may be silent. After this time its connection is closed, and its calls are cancelled.
     ///
     /// By default, a client that was killed is detected within five seconds where this is possible. All other silent clients are given up
-    /// after [`ROAMING_TIMEOUT`](super::ROAMING_TIMEOUT), because a device that changes its network is silent as well.
+    /// after [`ROAMING_TIMEOUT`](super::ROAMING_TIMEOUT), because they may be paused, or their network may return.
     ///
-    /// Set this time if clients change their network behind a router that translates addresses within a private network. Such a router
+    /// Set this time if clients pause or change their network behind a router that translates addresses within a private network. Such a router
     /// answers in the same way for a client that is temporarily away and for one that was killed.
     ///
     /// A shorter time releases the resources of calls sooner, but cancels the calls of devices that need longer to change their network. A
@@ -156,6 +159,20 @@ impl IrohServer {
     pub fn max_silence(mut self, max_silence: Duration) -> Self {
         let inner = Arc::get_mut(&mut self.0).expect("the server was not cloned");
         inner.max_silence = Some(max_silence);
+        self
+    }
+
+    /// Sets the settings with which the endpoint was [created](NetworkConfig::endpoint). With
+    /// [`spawn`](Self::spawn), far clients then get the windows and the congestion control that they need.
+    ///
+    /// # Panics
+    /// Panics if the server was cloned.
+    #[must_use]
+    pub fn network(mut self, network: NetworkConfig) -> Self {
+        let inner = Arc::get_mut(&mut self.0).expect("the server was not cloned");
+        let timeout = network.liveness.map(|it| it.timeout);
+        inner.max_silence = inner.max_silence.or(timeout);
+        inner.network = Some(network);
         self
     }
 
@@ -222,10 +239,30 @@ impl IrohServer {
     /// Panics if called outside of a tokio runtime.
     #[must_use]
     pub fn spawn(self, endpoint: Endpoint) -> ServerHandle {
+        self.spawn_with(endpoint, None)
+    }
+
+    /// Same as [`spawn`](Self::spawn). `network` applies unless the server has settings of its own.
+    pub(crate) fn spawn_with(
+        mut self,
+        endpoint: Endpoint,
+        network: Option<NetworkConfig>,
+    ) -> ServerHandle {
+        if let Some(network) = network
+            && Arc::get_mut(&mut self.0).is_some_and(|it| it.network.is_none())
+        {
+            self = self.network(network);
+        }
         let others = self.0.others.iter().map(|(alpn, _)| alpn.clone());
-        endpoint.set_alpns(std::iter::once(ALPN.to_vec()).chain(others).collect());
+        let alpns: Vec<_> = std::iter::once(ALPN.to_vec()).chain(others).collect();
+        endpoint.set_alpns(alpns.clone());
+        let far = self.0.network.as_ref().map(|network| {
+            let config = endpoint.create_server_config_builder(alpns);
+            let transport = network.transport(Distance::Far);
+            Arc::new(config.set_transport_config(transport).build())
+        });
         let drained = Arc::new(Notify::new());
-        let accepting = accept_loop(self.clone(), endpoint.clone(), Arc::clone(&drained));
+        let accepting = accept_loop(self.clone(), endpoint.clone(), far, Arc::clone(&drained));
         ServerHandle {
             server: self,
             endpoint,
@@ -625,7 +662,13 @@ impl Drop for OpenConnection<'_> {
     }
 }
 
-async fn accept_loop(server: IrohServer, endpoint: Endpoint, drained: Arc<Notify>) {
+/// Accepts connections. `far` contains the settings for clients that ask for those of a far connection.
+async fn accept_loop(
+    server: IrohServer,
+    endpoint: Endpoint,
+    far: Option<Arc<ServerConfig>>,
+    drained: Arc<Notify>,
+) {
     let mut handshakes = JoinSet::new();
     let (mut ends, drained) = (false, drained.notified());
     tokio::pin!(drained);
@@ -639,7 +682,7 @@ async fn accept_loop(server: IrohServer, endpoint: Endpoint, drained: Arc<Notify
             incoming = endpoint.accept() => match incoming {
                 Some(incoming) if server.is_draining() => incoming.refuse(),
                 Some(incoming) => {
-                    handshakes.spawn(handshake(server.clone(), incoming));
+                    handshakes.spawn(handshake(server.clone(), incoming, far.clone()));
                 }
                 None => return,
             },
@@ -648,10 +691,19 @@ async fn accept_loop(server: IrohServer, endpoint: Endpoint, drained: Arc<Notify
     }
 }
 
-async fn handshake(server: IrohServer, incoming: Incoming) {
+fn is_far(incoming: &Incoming) -> bool {
+    let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
+    let mut alpns = alpns.into_iter().flatten().map_while(Result::ok);
+    alpns.any(|alpn| alpn == FAR_ALPN)
+}
+
+async fn handshake(server: IrohServer, incoming: Incoming, far: Option<Arc<ServerConfig>>) {
     let from = incoming.remote_addr();
     let connected = async {
-        let mut accepting = incoming.accept()?;
+        let mut accepting = match far.filter(|_| is_far(&incoming)) {
+            Some(far) => incoming.accept_with(far)?,
+            None => incoming.accept()?,
+        };
         if server.0.others.is_empty() {
             return Ok((None, accepting.await?));
         }

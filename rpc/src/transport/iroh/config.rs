@@ -4,37 +4,47 @@ use std::time::Duration;
 
 use iroh::{
     Endpoint, SecretKey,
-    endpoint::{BindError, QuicTransportConfig, VarInt, presets::Preset},
+    endpoint::{
+        BindError, QuicTransportConfig, QuicTransportConfigBuilder, VarInt, presets::Preset,
+    },
 };
 
-use crate::link::DEFAULT_MAX_CALLS;
+use super::congestion::Congestion;
+use crate::link::{DEFAULT_MAX_CALLS, MAX_SILENCE};
 
 /// Name of the protocol in the QUIC handshake.
 pub const ALPN: &[u8] = b"blixard-rpc/1";
 
-/// Time without a packet after which a peer on an unchanged network is regarded as dead.
+/// Time without a packet after which a peer is suspected, at most 0.9 seconds later.
 ///
-/// The failure of a server is detected within 4.4 seconds, because silence is checked at intervals of 0.9 seconds. A silent client is
-/// regarded as dead after this time if it is on the same machine, or if its host on the local network reports that its port is closed. Any
-/// other silent client may be changing its network, and is regarded as dead after [`ROAMING_TIMEOUT`].
+/// Pools then avoid the connection. It is closed if the host of the peer reports that its port is
+/// closed. Otherwise its calls continue until [`ROAMING_TIMEOUT`].
 pub const IDLE_TIMEOUT: Duration = Duration::from_millis(3500);
 
-/// Time without a packet after which a connection is closed in any case. A device may take this long to change its network, for example
-/// from Wi-Fi to cellular, without losing its calls. If the new network has no default route, iroh needs up to six of these seconds.
+/// Time without a packet after which a connection is closed. Calls survive outages, pauses and
+/// changes of the network that are shorter.
 ///
-/// This is the idle timeout of QUIC, for which both sides use the smaller of their values. iroh abandons a path one second later.
-pub const ROAMING_TIMEOUT: Duration = Duration::from_secs(14);
+/// This is the idle timeout of QUIC, for which both sides use the smaller of their values. iroh
+/// abandons a silent direct path after 15 seconds, and continues over a relay.
+pub const ROAMING_TIMEOUT: Duration = MAX_SILENCE;
 
-/// Interval of keep-alive packets on an idle connection. At most a third of [`IDLE_TIMEOUT`], so that one or two lost packets do not end
-/// the connection.
+/// Interval of keep-alive packets on an idle connection. At most a third of [`IDLE_TIMEOUT`], so that one or two lost packets do not
+/// make the peer suspect.
 pub const KEEP_ALIVE: Duration = Duration::from_millis(1100);
 
 /// Number of bytes that a peer may send on a stream ahead of the reader.
 ///
-/// Two reasons limit this value. Streams that are not read must not exhaust [`CONNECTION_WINDOW_BYTES`], because this would block all other
-/// streams of the connection. In addition, iroh's QUIC implementation closes a connection with "too many gaps in stream buffer" if a burst
-/// of losses leaves more than 1024 gaps in one stream.
+/// Streams that are not read must not exhaust [`CONNECTION_WINDOW_BYTES`], because this would block all other streams of the connection.
 pub const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+
+/// Window of a stream on a far connection, which fills 100 Mbit/s at a round trip of 300 ms.
+///
+/// iroh's QUIC implementation closes a connection if losses leave more than 1024 gaps in one stream.
+/// This window has at most 3,600 packets, in which random losses of any rate leave at most 900 gaps.
+pub const FAR_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+
+/// Further ALPN with which a client asks for the settings of a far connection. No server selects it.
+pub const FAR_ALPN: &[u8] = b"blixard-rpc/far";
 
 /// Number of bytes that a peer may send on a connection ahead of the readers: the windows of 64 streams that are not read at all.
 pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
@@ -59,10 +69,13 @@ pub(super) const LANE_STREAMS: u32 = 64;
 /// Returns the QUIC settings for calls: sufficient streams for the calls in flight, windows for large messages, frequent keep-alive
 /// packets, and an idle timeout that tolerates a change of networks. Use these settings for an endpoint that also serves other protocols.
 ///
-/// # Panics
-/// Does not panic, because the constants are valid.
+/// [`NetworkConfig`](super::NetworkConfig) also adapts the settings to the distance of each peer.
 #[must_use]
 pub fn transport_config() -> QuicTransportConfig {
+    transport_builder(ROAMING_TIMEOUT).build()
+}
+
+pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBuilder {
     // `ack_frequency_config` would make uploads about a tenth faster, but must stay unset. noq (1.4 to 1.6) writes the frame of this
     // extension without checking that the packet has room. The process aborts if a peer is lost before it has acknowledged the frame.
     QuicTransportConfig::builder()
@@ -72,13 +85,9 @@ pub fn transport_config() -> QuicTransportConfig {
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
+        .congestion_controller_factory(Congestion::Cubic.factory(false))
         .keep_alive_interval(KEEP_ALIVE)
-        .max_idle_timeout(Some(
-            ROAMING_TIMEOUT
-                .try_into()
-                .expect("seconds fit QUIC's time-out"),
-        ))
-        .build()
+        .max_idle_timeout(idle_timeout.try_into().ok())
 }
 
 /// Binds an endpoint for calls, with [`transport_config`] and the ALPN of this protocol.

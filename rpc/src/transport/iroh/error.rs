@@ -13,14 +13,28 @@ use crate::explain::not_bound;
 pub(super) fn explain_dial(error: &ConnectError) -> String {
     let known = match error {
         ConnectError::Connect { source, .. } => before_handshake(source),
+        error => connection_error(error).and_then(in_handshake),
+    };
+    known.map_or_else(|| format!("{error:#}"), str::to_owned)
+}
+
+/// Returns whether a process at the peer's address has refused the handshake.
+pub(super) fn is_answer(error: &ConnectError) -> bool {
+    matches!(
+        connection_error(error),
+        Some(ConnectionError::TransportError(_) | ConnectionError::ConnectionClosed(_))
+    )
+}
+
+const fn connection_error(error: &ConnectError) -> Option<&ConnectionError> {
+    match error {
         ConnectError::Connection { source, .. }
         | ConnectError::Connecting {
             source: ConnectingError::ConnectionError { source, .. },
             ..
-        } => in_handshake(source),
+        } => Some(source),
         _ => None,
-    };
-    known.map_or_else(|| format!("{error:#}"), str::to_owned)
+    }
 }
 
 /// Returns the reason why an endpoint could not be bound to `address`.

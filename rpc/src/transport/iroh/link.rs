@@ -1,7 +1,7 @@
 //! Implements [`Link`] for iroh connections, and the stream traits for their streams.
 
 use std::{
-    future::Future,
+    future::{Future, pending},
     net::SocketAddr,
     pin::pin,
     task::{Context, Poll},
@@ -12,20 +12,26 @@ use bytes::Bytes;
 use iroh::{
     TransportAddr,
     endpoint::{
-        Connection, ConnectionError, ReadError, RecvStream, SendStream, VarInt, WriteError,
+        Connection, ConnectionError, PathId, ReadError, RecvStream, SendStream, VarInt, WriteError,
     },
 };
+use tokio::time::{Instant, sleep};
 
 use super::{
     config::{
-        CONNECTION_WINDOW_BYTES, IDLE_TIMEOUT, LANE_STREAMS, ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
+        ALPN, CONNECTION_WINDOW_BYTES, FAR_STREAM_WINDOW_BYTES, IDLE_TIMEOUT, KEEP_ALIVE,
+        LANE_STREAMS, ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
     },
+    error::is_answer,
     handle::EndpointHandle,
     port,
 };
 use crate::{
     call::Peer,
-    link::{Broken, CloseCode, DEFAULT_MAX_CALLS, Link, Packets, RecvHalf, SendHalf, StreamCode},
+    link::{
+        Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
+        SendHalf, StreamCode,
+    },
 };
 
 /// Time for which the endpoint of a closed connection is kept alive, so that the close frame is sent.
@@ -42,10 +48,18 @@ pub struct IrohLink {
     endpoint: Option<EndpointHandle>,
     /// Maximum silence of the peer, if configured.
     max_silence: Option<Duration>,
+    stream_window_bytes: u32,
+    /// Whether this side has dialled the peer at its addresses alone. Any socket of this machine can
+    /// then reach the peer, without the hole that a relay helps to punch into a NAT.
+    is_direct: bool,
 }
 
 impl IrohLink {
-    pub(super) fn dialled(connection: Connection, endpoint: EndpointHandle) -> Self {
+    pub(super) fn dialled(
+        connection: Connection,
+        endpoint: EndpointHandle,
+        is_direct: bool,
+    ) -> Self {
         set_windows(&connection);
         // The server opens a stream for each response that is too large for a lane.
         connection.set_max_concurrent_uni_streams(VarInt::from_u32(DEFAULT_MAX_CALLS));
@@ -53,6 +67,8 @@ impl IrohLink {
             connection,
             endpoint: Some(endpoint),
             max_silence: Some(IDLE_TIMEOUT),
+            stream_window_bytes: STREAM_WINDOW_BYTES,
+            is_direct,
         }
     }
 
@@ -69,16 +85,26 @@ impl IrohLink {
             connection,
             endpoint: None,
             max_silence,
+            stream_window_bytes: STREAM_WINDOW_BYTES,
+            is_direct: false,
         }
     }
 
-    /// Returns the current address of the peer, unless the peer is reached through a relay.
-    fn remote_address(&self) -> Option<SocketAddr> {
-        let paths = self.connection.paths();
+    /// Records whether the connection has the windows for a far peer.
+    pub(super) const fn far(mut self, is_far: bool) -> Self {
+        if is_far {
+            self.stream_window_bytes = FAR_STREAM_WINDOW_BYTES;
+        }
+        self
+    }
+
+    /// Returns the current address of the peer and its round trip, unless the peer is reached through a relay.
+    pub(super) fn direct_path(connection: &Connection) -> Option<(SocketAddr, Duration)> {
+        let paths = connection.paths();
         let mut paths: Vec<_> = paths.iter().collect();
         paths.sort_by_key(|path| !path.is_selected());
         paths.iter().find_map(|path| match path.remote_addr() {
-            TransportAddr::Ip(address) => Some(*address),
+            TransportAddr::Ip(address) => Some((*address, path.rtt())),
             _ => None,
         })
     }
@@ -111,11 +137,19 @@ impl Link for IrohLink {
     }
 
     fn make_room(&self, streams: usize) {
-        let streams = u32::try_from(streams).unwrap_or(u32::MAX);
-        let window = streams
-            .saturating_mul(STREAM_WINDOW_BYTES)
-            .saturating_add(CONNECTION_WINDOW_BYTES);
+        let bytes = match self.endpoint {
+            Some(_) => streams.saturating_mul(self.stream_window_bytes as usize),
+            // The client may be far, but may not make a server hold more bytes than a near one.
+            None => (streams * FAR_STREAM_WINDOW_BYTES as usize)
+                .min(MAX_UNREAD_STREAMS * STREAM_WINDOW_BYTES as usize),
+        };
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let window = bytes.saturating_add(CONNECTION_WINDOW_BYTES);
         self.connection.set_receive_window(VarInt::from_u32(window));
+    }
+
+    fn spare_streams(&self) -> usize {
+        (CONNECTION_WINDOW_BYTES / self.stream_window_bytes) as usize
     }
 
     fn allow_uni_streams(&self, streams: u32) {
@@ -133,7 +167,7 @@ impl Link for IrohLink {
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(async move {
-                tokio::time::sleep(CLOSE_LINGER).await;
+                sleep(CLOSE_LINGER).await;
                 drop(endpoint);
             });
         }
@@ -143,7 +177,7 @@ impl Link for IrohLink {
         // iroh has no event for this, short of closing the whole endpoint.
         let sent = async {
             loop {
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                sleep(Duration::from_millis(1)).await;
                 if self.connection.stats().frame_tx.connection_close > 0 {
                     break;
                 }
@@ -179,25 +213,45 @@ impl Link for IrohLink {
         endpoint.map_or(0, |it| it.metrics().socket.actor_link_change.get())
     }
 
-    /// A client may be changing its network, which a server cannot distinguish from other silence. A client on the same machine does not
-    /// change its network.
     fn max_silence(&self) -> Option<Duration> {
-        Some(
-            self.max_silence
-                .unwrap_or_else(|| match self.remote_address() {
-                    Some(address) if address.ip().is_loopback() => IDLE_TIMEOUT,
-                    _ => ROAMING_TIMEOUT,
-                }),
-        )
+        Some(self.max_silence.unwrap_or(ROAMING_TIMEOUT))
     }
 
     async fn is_gone(&self) -> bool {
-        match self.remote_address() {
-            // A client detects the failure of a server soon enough by its silence.
-            Some(address) if self.endpoint.is_none() && self.max_silence.is_none() => {
-                port::is_closed(address).await
+        let Some((address, _)) = Self::direct_path(&self.connection) else {
+            return false;
+        };
+        let has_relay = self.connection.paths().iter().any(|path| path.is_relay());
+        // A client on the internet is usually behind NAT.
+        let may_ask = match self.endpoint {
+            Some(_) => self.is_direct,
+            None => self.max_silence.is_none() && port::is_local(address.ip()),
+        };
+        let is_proof = may_ask && !has_relay
+            || port::is_own(address) && (self.endpoint.is_some() || self.max_silence.is_none());
+        is_proof && port::is_closed(address).await
+    }
+
+    /// iroh derives no key for stateless resets from the identity, so a restarted server ignores the
+    /// packets of old connections.
+    async fn restarted(&self) {
+        let Some(endpoint) = &self.endpoint else {
+            return pending().await;
+        };
+        let began = Instant::now();
+        loop {
+            let round_trip = match endpoint.connect(self.connection.remote_id(), ALPN).await {
+                Ok(new) => Some(new.rtt(PathId::ZERO).unwrap_or_default()),
+                Err(error) => is_answer(&error).then_some(Duration::ZERO),
+            };
+            // A server that knows the connection sends keep-alives on it. After a long outage, the
+            // back-off of QUIC can delay those of an endpoint with other settings.
+            let received = self.packets().received;
+            let back_off = began.elapsed() / 2;
+            sleep(KEEP_ALIVE * 3 / 2 + round_trip.unwrap_or_default() * 4 + back_off).await;
+            if round_trip.is_some() && self.packets().received == received {
+                return;
             }
-            _ => false,
         }
     }
 }

@@ -17,12 +17,15 @@
 
 mod accept;
 mod config;
+mod congestion;
 mod connect;
 mod error;
 mod handle;
 mod link;
+mod network;
 mod port;
 mod quotas;
+mod relays;
 
 pub use self::{
     accept::{
@@ -30,12 +33,16 @@ pub use self::{
         ServerHandle, UNKNOWN_PEER_TIME,
     },
     config::{
-        ACK_DELAY, ACK_PACKETS, ALPN, CONNECTION_WINDOW_BYTES, IDLE_TIMEOUT, KEEP_ALIVE,
-        ROAMING_TIMEOUT, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES, bind, transport_config,
+        ACK_DELAY, ACK_PACKETS, ALPN, CONNECTION_WINDOW_BYTES, FAR_ALPN, FAR_STREAM_WINDOW_BYTES,
+        IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES, bind,
+        transport_config,
     },
+    congestion::Congestion,
     connect::{CONNECT_TIMEOUT, IrohConnection, IrohConnector, IrohPeer},
     link::IrohLink,
+    network::{NetworkConfig, Reach},
     quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
+    relays::{RELAY_TIMEOUT, parse_relay},
 };
 pub(crate) use self::{error::explain_bind, handle::EndpointHandle};
 pub use crate::link::{Limits, LivenessConfig};

@@ -1,4 +1,4 @@
-//! Distinguishes a client that was killed from one that may be changing its network. Both are silent.
+//! Distinguishes a peer that was killed from one that is paused or unreachable. Both are silent.
 
 use std::{
     io::{self, ErrorKind},
@@ -8,19 +8,32 @@ use std::{
 
 use tokio::time::sleep;
 
-/// Time to wait for an answer of a host on the local network.
-const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
+/// Interval and number of the probes. Linux reports a closed port once a second, and the packets of
+/// QUIC compete for that report.
+const INTERVAL: Duration = Duration::from_millis(50);
+const PROBES: u32 = 16;
 
 /// Returns whether the host at `address` reports that no process has opened this port, which is the case after the process was killed.
 ///
-/// Only hosts on the local network are probed. Elsewhere, the answer may come from a router that translates addresses, and would not show
-/// whether the process is alive. A live process ignores the byte that is sent to it, because no QUIC packet begins with it.
+/// A router that translates addresses answers in the same way for a live process, so the caller must know that there is none. A live
+/// process ignores the byte that is sent to it, because no QUIC packet begins with it.
 pub(super) async fn is_closed(address: SocketAddr) -> bool {
-    is_local(address.ip())
-        && matches!(probe(address).await, Err(error) if error.kind() == ErrorKind::ConnectionRefused)
+    let answer = probe(address).await;
+    matches!(answer, Err(error) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
 async fn probe(address: SocketAddr) -> io::Result<()> {
+    // The operating system reports errors from the network, such as "port unreachable", only on connected sockets.
+    let socket = connected(address)?;
+    for _ in 0..PROBES {
+        socket.send(&[0])?;
+        sleep(INTERVAL).await;
+        socket.take_error()?.map_or(Ok(()), Err)?;
+    }
+    Ok(())
+}
+
+fn connected(address: SocketAddr) -> io::Result<UdpSocket> {
     let any: IpAddr = if address.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
@@ -28,14 +41,18 @@ async fn probe(address: SocketAddr) -> io::Result<()> {
     };
     let socket = UdpSocket::bind((any, 0))?;
     socket.set_nonblocking(true)?;
-    // The operating system reports errors from the network, such as "port unreachable", only on connected sockets.
     socket.connect(address)?;
-    socket.send(&[0])?;
-    sleep(REPLY_TIMEOUT).await;
-    socket.recv(&mut [0]).map(drop)
+    Ok(socket)
 }
 
-fn is_local(address: IpAddr) -> bool {
+/// Returns whether the address belongs to this machine. It sends no packet.
+pub(super) fn is_own(address: SocketAddr) -> bool {
+    let source = || connected(address).and_then(|it| it.local_addr());
+    address.ip().is_loopback() || source().is_ok_and(|it| it.ip() == address.ip())
+}
+
+/// Returns whether the address is not routed on the internet.
+pub(super) fn is_local(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(address) => {
             address.is_loopback() || address.is_private() || address.is_link_local()
@@ -68,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn only_hosts_of_the_local_network_are_probed() {
+    fn private_addresses_are_local() {
         for (address, local) in [
             ("127.0.0.1", true),
             ("10.1.2.3", true),

@@ -3,6 +3,7 @@
 use std::{
     error::Error,
     io,
+    net::{IpAddr, SocketAddr},
     ops::Range,
     pin::pin,
     sync::{
@@ -14,7 +15,9 @@ use std::{
 
 use blixard_rpc::{
     Channel, Code, Context, Pool, Status, Streaming,
-    transport::iroh::{CONNECT_TIMEOUT, IDLE_TIMEOUT, IrohConnector, IrohPeer, KEEP_ALIVE},
+    transport::iroh::{
+        CONNECT_TIMEOUT, FAR_ALPN, IDLE_TIMEOUT, IrohConnector, IrohPeer, KEEP_ALIVE,
+    },
 };
 use futures_util::StreamExt as _;
 use iroh::{
@@ -122,7 +125,15 @@ impl Net {
 
     /// Opens a connection for fetching content.
     pub(crate) async fn dial(&self, address: EndpointAddr) -> Result<Connection, String> {
-        let options = ConnectOptions::new().with_transport_config(windows());
+        let mut options = ConnectOptions::new().with_transport_config(windows());
+        // The provider then sends with a congestion control that tolerates loss.
+        let is_public = |it: &SocketAddr| match it.ip().to_canonical() {
+            IpAddr::V4(ip) => !ip.is_private() && !ip.is_loopback(),
+            IpAddr::V6(ip) => !ip.is_unique_local() && !ip.is_loopback(),
+        };
+        if self.endpoint.addr().relay_urls().next().is_some() || address.ip_addrs().any(is_public) {
+            options = options.with_additional_alpns(vec![FAR_ALPN.to_vec()]);
+        }
         let dialling = async {
             let connecting = self
                 .endpoint

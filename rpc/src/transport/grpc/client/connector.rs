@@ -25,6 +25,7 @@ use super::{
     happy_eyeballs::{self, Progress},
     pins::Pins,
     refusals::Refusals,
+    tunnel,
 };
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::{ClientTls, is_certificate_refusal};
@@ -32,6 +33,7 @@ use crate::{
     call::KeyId,
     dispatch::{BoxFuture, Connect},
     explain::no_answer,
+    proxy::Proxy,
     status::{Result, Status},
     transport::grpc::{config::KeepAlive, http2::PingRules, protocol::encoding::Encoding},
 };
@@ -59,6 +61,7 @@ pub struct GrpcConnector {
     timeout: Duration,
     keep_alive: Option<KeepAlive>,
     ping_rules: PingRules,
+    uses_proxy: bool,
     options: Arc<MessageOptions>,
     refusals: Arc<Refusals<GrpcPeer>>,
     #[cfg(feature = "grpc-tls")]
@@ -81,6 +84,7 @@ impl GrpcConnector {
             timeout: CONNECT_TIMEOUT,
             keep_alive: None,
             ping_rules: PingRules::default(),
+            uses_proxy: true,
             options: Arc::new(options),
             refusals: Arc::default(),
             #[cfg(feature = "grpc-tls")]
@@ -92,6 +96,13 @@ impl GrpcConnector {
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self
+    }
+
+    /// Connects directly, even if `HTTPS_PROXY` or `HTTP_PROXY` names a proxy.
+    #[must_use]
+    pub fn without_proxy(mut self) -> Self {
+        self.uses_proxy = false;
         self
     }
 
@@ -171,8 +182,14 @@ impl GrpcConnector {
             Ok(Err(error)) => error,
             Err(_) => no_answer(self.timeout).into(),
         };
+        let through = match self.proxy(peer) {
+            Ok(Some(proxy)) if !because.to_string().contains("proxy") => {
+                format!(" through {proxy}")
+            }
+            _ => String::new(),
+        };
         Err(
-            Status::unavailable(format!("cannot reach {peer}: {because}"))
+            Status::unavailable(format!("cannot reach {peer}{through}: {because}"))
                 .with_source(because)
                 .with_not_accepted(),
         )
@@ -218,14 +235,24 @@ impl GrpcConnector {
             )
             .await;
         }
-        let addresses = match peer.address {
-            Some(address) => vec![address],
-            None => lookup_host((peer.host(), peer.port())).await?.collect(),
+        let proxy = self.proxy(peer)?;
+        let addresses = match (&proxy, peer.address) {
+            (Some(proxy), _) => tunnel::addresses(proxy).await?,
+            (None, Some(address)) => vec![address],
+            (None, None) => lookup_host((peer.host(), peer.port())).await?.collect(),
         };
         happy_eyeballs::first(addresses, |address, progress| {
-            self.open_at(peer, address, progress, refusal)
+            self.open_at(peer, proxy.as_ref(), address, progress, refusal)
         })
         .await
+    }
+
+    fn proxy(&self, peer: &GrpcPeer) -> Result<Option<Proxy>, String> {
+        if self.uses_proxy {
+            peer.find_proxy()
+        } else {
+            Ok(None)
+        }
     }
 
     fn settings(&self, peer: &GrpcPeer, local_addr: Option<SocketAddr>) -> Settings {
@@ -243,11 +270,15 @@ impl GrpcConnector {
     async fn open_at(
         &self,
         peer: &GrpcPeer,
+        proxy: Option<&Proxy>,
         address: SocketAddr,
         progress: Progress,
         refusal: &OnceLock<String>,
     ) -> Result<GrpcConnection, Box<dyn std::error::Error + Send + Sync>> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = match proxy {
+            Some(proxy) => tunnel::open(proxy, address, &peer.destination()).await?,
+            None => TcpStream::connect(address).await?,
+        };
         progress.made();
         // Disables Nagle's algorithm, so that small requests do not wait for acknowledgements of earlier ones.
         stream.set_nodelay(true)?;
@@ -313,6 +344,10 @@ impl Connect for GrpcConnector {
         {
             return None;
         }
+        // Often only the proxy can look the name up.
+        if !matches!(self.proxy(peer), Ok(None)) {
+            return None;
+        }
         let peer = peer.clone();
         Some(Box::pin(async move {
             let found = lookup_host((peer.host(), peer.port())).await;
@@ -325,7 +360,7 @@ impl Connect for GrpcConnector {
 }
 
 /// Address of a server: `http://host:port`, or `https://host:port` for TLS. The default port is 80 or 443. On Unix, `unix:path` is a
-/// socket in the file system.
+/// socket in the file system. `dns:///host:port` uses TLS on port 443, which is its default port.
 ///
 /// A host name may resolve to several addresses. [`GrpcConnector::dial`] connects to the first address that responds. A
 /// [`Pool`](crate::Pool) connects to all of them.
@@ -345,6 +380,37 @@ impl GrpcPeer {
     #[must_use]
     pub fn is_tls(&self) -> bool {
         self.scheme == Scheme::HTTPS
+    }
+
+    /// Sets whether the connection uses TLS. A Unix socket never does.
+    #[must_use]
+    pub fn with_tls(mut self, is_tls: bool) -> Self {
+        if self.socket.is_none() {
+            self.scheme = if is_tls { Scheme::HTTPS } else { Scheme::HTTP };
+        }
+        self
+    }
+
+    /// Describes the HTTP proxy that the environment names for this peer, without its password.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` if the variable is not the URL of a proxy.
+    pub fn proxy(&self) -> Result<Option<String>> {
+        let proxy = self.find_proxy().map_err(Status::invalid_argument)?;
+        Ok(proxy.map(|it| it.to_string()))
+    }
+
+    fn find_proxy(&self) -> Result<Option<Proxy>, String> {
+        if self.socket.is_some() || self.address.is_some_and(|it| it.ip().is_loopback()) {
+            return Ok(None);
+        }
+        Proxy::of(self.authority.host(), self.is_tls())
+    }
+
+    /// Returns the host and the port to which a proxy connects.
+    fn destination(&self) -> String {
+        let named = || format!("{}:{}", self.authority.host(), self.port());
+        self.address.map_or_else(named, |it| it.to_string())
     }
 
     /// Returns the path of the socket, if the address begins with `unix:`.
@@ -478,6 +544,20 @@ impl FromStr for GrpcPeer {
                 socket: Some(path.into()),
                 .."http://localhost".parse()?
             });
+        }
+        if let Some(rest) = text.trim().strip_prefix("dns:") {
+            let name = rest.strip_prefix("///").unwrap_or(rest);
+            if name.starts_with('/') {
+                return Err(Status::invalid_argument(
+                    "a target cannot name its DNS server; expected dns:///host:port",
+                ));
+            }
+            let mut peer: Self = format!("https://{name}").parse()?;
+            if peer.authority.port().is_none() {
+                peer = format!("https://{}:443", peer.authority).parse()?;
+            }
+            let is_tls = peer.port() == 443;
+            return Ok(peer.with_tls(is_tls));
         }
         // `http` would drop the rest. The text is not repeated, since `#` may be in a password.
         if text.contains('#') {

@@ -10,6 +10,7 @@ mod pins;
 mod refusals;
 mod streams;
 mod tower;
+mod tunnel;
 
 pub use self::{
     connection::GrpcConnection,

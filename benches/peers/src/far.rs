@@ -1,0 +1,179 @@
+//! One upload at 100 Mbit/s over links with distance and loss, and small calls beside it on the same connection.
+//!
+//! Client and server are processes at two sites of the lab. The client is behind NAT. The bottleneck queues packets for one round trip.
+
+use std::{env, future::pending, net::Ipv4Addr, time::Duration};
+
+use blixard_bench::{
+    Options,
+    lab::{self, Nat, Site, wire::Link},
+    median, quantile,
+};
+use blixard_rpc::{NetworkConfig, connect, serve};
+use tokio::{
+    runtime::Runtime,
+    task::JoinSet,
+    time::{Instant, interval, timeout},
+};
+
+use crate::{
+    Outcome, data, link,
+    net::Net,
+    stack::{Client, Stack as _},
+    stacks::{BenchClient, Tonic, router},
+    tls::{self, Secrets},
+};
+
+/// Runs `peers far`.
+pub(crate) fn run(args: &[&str]) -> Outcome<()> {
+    match *args {
+        ["serve", stack, address] => Runtime::new()?.block_on(server(stack, address.parse()?)),
+        ["call", stack, target, seconds] => {
+            let time = Duration::from_secs(seconds.parse()?);
+            Runtime::new()?.block_on(client(stack, target, time))
+        }
+        _ => compare(args),
+    }
+}
+
+fn compare(args: &[&str]) -> Outcome<()> {
+    let words: Vec<_> = args.iter().map(ToString::to_string).collect();
+    let own = ["--stacks STACK,..", "--seconds N", "--rounds N"];
+    let links =
+        ROUND_TRIPS.map(|millis| LOSSES.map(|loss| (format!("{millis}ms-{loss}%"), millis, loss)));
+    let names: Vec<_> = links
+        .as_flattened()
+        .iter()
+        .map(|it| it.0.as_str())
+        .collect();
+    let options = Options::parse(&words, &names, &own)?;
+    let stacks: Option<String> = options.value("--stacks")?;
+    let stacks: Vec<_> = stacks.as_deref().unwrap_or(STACKS).split(',').collect();
+    let seconds: u64 = options.value("--seconds")?.unwrap_or(20);
+    let rounds: usize = options.value("--rounds")?.unwrap_or(1);
+    if !options.has("--list") && !lab::open() {
+        return link::run(&[&["far"], args].concat());
+    }
+    for (name, millis, loss) in links
+        .as_flattened()
+        .iter()
+        .filter(|it| options.wants(&it.0))
+    {
+        let link = Link {
+            loss_percent: *loss,
+            bottleneck: Some((100, Duration::from_millis(*millis))),
+            ..Link::of_millis(*millis)
+        };
+        let mut samples = vec![Vec::new(); stacks.len()];
+        for _ in 0..rounds {
+            for (stack, samples) in stacks.iter().zip(&mut samples) {
+                samples.push(sample(stack, link, seconds)?);
+            }
+        }
+        for (stack, samples) in stacks.iter().zip(samples) {
+            let [rate, p50, p99] = [0, 1, 2].map(|at| median(samples.iter().map(|it| it[at])));
+            println!(
+                "{name:<10} {stack:<18} {rate:>6.2} MiB/s; small calls: p50 {p50:>6.0} ms, p99 {p99:>6.0} ms"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns MiB/s, and two quantiles of the small calls in milliseconds.
+fn sample(stack: &str, link: Link, seconds: u64) -> Outcome<[f64; 3]> {
+    let (client, server) = (Site::new(Nat::Cone, link), Site::public());
+    if let Some(tcp) = stack.strip_prefix("tonic-") {
+        let tcp = tcp.trim_end_matches(WIDE);
+        for site in [&client, &server] {
+            site.run(&format!(
+                "ip route replace default via {}.1 congctl {tcp}",
+                site.network
+            ));
+        }
+    }
+    let secrets = serde_json::to_string(Secrets::shared()?)?;
+    let program = format!(
+        "{}='{secrets}' '{}' far",
+        tls::VARIABLE,
+        env::current_exe()?.display()
+    );
+    let serving = server.start(&format!("{program} serve {stack} {}", server.address()));
+    let calling = client.start(&format!(
+        "{program} call {stack} {} {seconds}",
+        serving.line()
+    ));
+    Ok(serde_json::from_str(&calling.line())?)
+}
+
+async fn server(stack: &str, address: Ipv4Addr) -> Outcome<()> {
+    if let Some(congestion) = stack.strip_prefix("ours-") {
+        let network = NetworkConfig::new().congestion(congestion.parse()?);
+        let serving = serve(router()).network(network).spawn().await?;
+        println!("{}", serving.ticket());
+        return pending().await;
+    }
+    let net = Net {
+        own: address.into(),
+        seen: address.into(),
+    };
+    let window = stack.ends_with(WIDE).then_some(WIDE_WINDOW_BYTES);
+    println!("{}", Tonic::<true>::with_window(net, window)?.address()?);
+    pending().await
+}
+
+async fn client(stack: &str, target: &str, time: Duration) -> Outcome<()> {
+    let Some(congestion) = stack.strip_prefix("ours-") else {
+        return measure(Tonic::<true>::to(target)?.connect().await?, time).await;
+    };
+    let network = NetworkConfig::new().congestion(congestion.parse()?);
+    measure(
+        BenchClient::new(connect(target).network(network).await?),
+        time,
+    )
+    .await
+}
+
+async fn measure(client: impl Client, time: Duration) -> Outcome<()> {
+    client.echo(data::item()).await?;
+    let small = async {
+        let (began, mut every, mut calls) = (Instant::now(), interval(SMALL_EVERY), JoinSet::new());
+        while every.tick().await < began + time {
+            let client = client.clone();
+            calls.spawn(async move {
+                let began = Instant::now();
+                // A call that takes longer counts with this time.
+                timeout(MAX_CALL_TIME, client.echo(data::item()))
+                    .await
+                    .ok()
+                    .transpose()?;
+                Outcome::Ok(began.elapsed().as_secs_f64() * 1000.0)
+            });
+        }
+        calls
+            .join_all()
+            .await
+            .into_iter()
+            .collect::<Outcome<Vec<_>>>()
+    };
+    let (bytes, times) = tokio::try_join!(client.pour(time), small)?;
+    let rate = bytes as f64 / f64::from(1 << 20) / time.as_secs_f64();
+    println!(
+        "{:?}",
+        [rate, quantile(&times, 0.5), quantile(&times, 0.99)]
+    );
+    Ok(())
+}
+
+const ROUND_TRIPS: [u64; 3] = [20, 100, 300];
+const LOSSES: [u64; 3] = [0, 1, 5];
+
+/// Each name continues with the congestion control.
+const STACKS: &str = "ours-auto,tonic-cubic-wide,tonic-bbr-wide,tonic-bbr";
+
+/// Ending of the stacks whose HTTP/2 windows are as large as those of a far iroh connection. The default is 1 MiB.
+const WIDE: &str = "-wide";
+const WIDE_WINDOW_BYTES: u32 = 4 << 20;
+
+const SMALL_EVERY: Duration = Duration::from_millis(50);
+const MAX_CALL_TIME: Duration = Duration::from_secs(10);

@@ -1,0 +1,54 @@
+//! [`Congestion`]: the choice of the congestion control.
+
+mod bbr;
+mod persist;
+
+use std::{str::FromStr, sync::Arc};
+
+use iroh::endpoint::ControllerFactory;
+use noq_proto::congestion::{Bbr3Config, CubicConfig};
+
+use self::{bbr::BbrFactory, persist::PersistFactory};
+use crate::status::{Result, Status};
+
+/// Algorithm that determines how fast a peer sends. Parses from its name in lower case.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Congestion {
+    /// [`Cubic`](Self::Cubic) for near peers, and [`Bbr`](Self::Bbr) for far ones.
+    #[default]
+    Auto,
+    /// Slows down at every loss, like most TCP senders.
+    Cubic,
+    /// Sends at the measured rate of the path, like BBR in Linux. It keeps queues short and tolerates
+    /// random losses, but can take more than its share from CUBIC senders behind a short queue.
+    Bbr,
+    /// The third version of BBR, from iroh. It tolerates 2 % of loss.
+    Bbr3,
+}
+
+impl Congestion {
+    pub(super) fn factory(self, is_far: bool) -> Arc<dyn ControllerFactory + Send + Sync> {
+        Arc::new(PersistFactory(match (self, is_far) {
+            (Self::Cubic, _) | (Self::Auto, false) => Arc::new(CubicConfig::default()),
+            (Self::Bbr, _) | (Self::Auto, true) => Arc::new(BbrFactory),
+            (Self::Bbr3, _) => Arc::new(Bbr3Config::default()),
+        }))
+    }
+}
+
+impl FromStr for Congestion {
+    type Err = Status;
+
+    fn from_str(text: &str) -> Result<Self> {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "auto" => Ok(Self::Auto),
+            "cubic" => Ok(Self::Cubic),
+            "bbr" => Ok(Self::Bbr),
+            "bbr3" => Ok(Self::Bbr3),
+            _ => Err(Status::invalid_argument(
+                "expected auto, cubic, bbr or bbr3",
+            )),
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! [`Persist`]: lets one packet per second pass a full congestion window.
+//!
+//! In an outage, no acknowledgement frees the window, and keep-alives wait behind it. Only the
+//! probes of QUIC are then sent, whose interval grows to ten seconds within half a minute. A
+//! connection would stay silent for that long after the outage.
+
+use std::{
+    any::Any,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use iroh::endpoint::{Controller, ControllerFactory, ControllerMetrics, RttEstimator};
+
+/// Wraps each controller of a factory.
+pub(super) struct PersistFactory(pub(super) Arc<dyn ControllerFactory + Send + Sync>);
+
+impl ControllerFactory for PersistFactory {
+    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
+        Box::new(Persist {
+            inner: Arc::clone(&self.0).build(now, mtu),
+            in_flight_bytes: 0,
+            sent_at: now,
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Persist {
+    inner: Box<dyn Controller>,
+    in_flight_bytes: u64,
+    sent_at: Instant,
+}
+
+impl Controller for Persist {
+    fn window(&self) -> u64 {
+        let (window, needed) = (self.inner.window(), self.in_flight_bytes + ROOM_BYTES);
+        // The clock is read only while the window is full.
+        if window < needed && self.sent_at.elapsed() >= PAUSE {
+            needed
+        } else {
+            window
+        }
+    }
+
+    fn on_packet_sent(&mut self, now: Instant, bytes: u16, number: u64) {
+        self.in_flight_bytes += u64::from(bytes);
+        self.sent_at = now;
+        self.inner.on_packet_sent(now, bytes, number);
+    }
+
+    fn on_end_acks(
+        &mut self,
+        now: Instant,
+        in_flight: u64,
+        app_limited: bool,
+        largest: Option<u64>,
+    ) {
+        self.in_flight_bytes = in_flight;
+        self.inner.on_end_acks(now, in_flight, app_limited, largest);
+    }
+
+    fn on_sent(&mut self, now: Instant, bytes: u64, largest: u64) {
+        self.inner.on_sent(now, bytes, largest);
+    }
+
+    fn on_cwnd_limited(&mut self) {
+        self.inner.on_cwnd_limited();
+    }
+
+    fn on_ack(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        bytes: u64,
+        number: u64,
+        app_limited: bool,
+        rtt: &RttEstimator,
+    ) {
+        self.inner
+            .on_ack(now, sent, bytes, number, app_limited, rtt);
+    }
+
+    fn on_congestion_event(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        is_persistent: bool,
+        is_ecn: bool,
+        lost_bytes: u64,
+        largest: u64,
+    ) {
+        self.inner
+            .on_congestion_event(now, sent, is_persistent, is_ecn, lost_bytes, largest);
+    }
+
+    fn on_packet_lost(&mut self, bytes: u16, number: u64, now: Instant) {
+        self.inner.on_packet_lost(bytes, number, now);
+    }
+
+    fn on_spurious_congestion_event(&mut self) {
+        self.inner.on_spurious_congestion_event();
+    }
+
+    fn on_mtu_update(&mut self, mtu: u16) {
+        self.inner.on_mtu_update(mtu);
+    }
+
+    fn on_ack_frequency_update(&mut self, threshold: u64, max_delay: Duration) {
+        self.inner.on_ack_frequency_update(threshold, max_delay);
+    }
+
+    fn metrics(&self) -> ControllerMetrics {
+        self.inner.metrics()
+    }
+
+    fn clone_box(&self) -> Box<dyn Controller> {
+        Box::new(Self {
+            inner: self.inner.clone_box(),
+            ..*self
+        })
+    }
+
+    fn initial_window(&self) -> u64 {
+        self.inner.initial_window()
+    }
+
+    fn into_any(self: Box<Self>) -> Box<dyn Any> {
+        self.inner.into_any()
+    }
+}
+
+/// A little less than the interval of the keep-alives, whose timer makes QUIC ask for the window.
+const PAUSE: Duration = Duration::from_millis(900);
+
+/// Room for a packet, and for padded acknowledgements, which count as in flight but are not reported.
+const ROOM_BYTES: u64 = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::{super::Congestion, *};
+
+    #[test]
+    fn a_full_window_admits_one_packet_after_a_pause() {
+        let long_ago = Instant::now() - PAUSE;
+        let mut controller = Congestion::Cubic.factory(false).build(long_ago, 1200);
+        (0..100).for_each(|number| controller.on_packet_sent(long_ago, 1200, number));
+        assert!(controller.window() >= 101 * 1200);
+        controller.on_packet_sent(Instant::now() + PAUSE * 100, 1200, 100);
+        assert_eq!(controller.window(), controller.initial_window());
+    }
+}

@@ -1,0 +1,333 @@
+//! [`NetworkConfig`] and [`Reach`]: how an endpoint reaches its peers.
+
+use std::fmt;
+
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use iroh::{
+    Endpoint, EndpointAddr, EndpointId, RelayMap, RelayMode, RelayUrl,
+    address_lookup::{self, AddressLookup, Item},
+    endpoint::{Builder, QuicTransportConfig, VarInt, presets},
+};
+use iroh_relay::tls::{CaTlsConfig, default_provider};
+use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+
+use super::{
+    config::{FAR_STREAM_WINDOW_BYTES, ROAMING_TIMEOUT, transport_builder},
+    congestion::Congestion,
+};
+use crate::{
+    explain::warn,
+    link::LivenessConfig,
+    proxy::Proxy,
+    status::{Result, Status},
+};
+
+/// Settings for networks with NAT, distance and loss. Pass them to `serve(..).network(..)` or
+/// `connect(..).network(..)`.
+///
+/// Relays are trusted if the system, the list of Mozilla or [`relay_ca`](Self::relay_ca) has their
+/// authority. Connections to them follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. The log target
+/// `iroh_relay::client::tls` shows the password of a proxy at the level `debug`, so turn it off.
+///
+/// # Examples
+/// ```no_run
+/// # async fn run(ticket: &str) -> blixard_rpc::Result<()> {
+/// use blixard_rpc::{NetworkConfig, connect};
+///
+/// let network = NetworkConfig::new()
+///     .relay_ca(&std::fs::read("relay-ca.pem")?)?
+///     .relay_token(&std::fs::read_to_string("relay-token")?)?;
+/// let channel = connect(ticket).network(network).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Default)]
+pub struct NetworkConfig {
+    pub(crate) reach: Option<Reach>,
+    pub(crate) liveness: Option<LivenessConfig>,
+    roots: Vec<CertificateDer<'static>>,
+    token: Option<String>,
+    congestion: Congestion,
+}
+
+impl NetworkConfig {
+    /// Returns the default settings.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets how peers are found. By default, a server uses no relay, and a client those of its target.
+    #[must_use]
+    pub fn reach(mut self, reach: Reach) -> Self {
+        self.reach = Some(reach);
+        self
+    }
+
+    /// Trusts the authorities in this PEM text for the certificates of relays.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` if the text has no certificate, or a damaged one.
+    pub fn relay_ca(mut self, pem: &[u8]) -> Result<Self> {
+        let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+        let is_valid = |root: &CertificateDer<'static>| {
+            let alone = CaTlsConfig::custom_roots([root.clone()]);
+            alone.server_cert_verifier(default_provider()).is_ok()
+        };
+        match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
+            Ok(roots) if roots.is_empty() => Err(Status::invalid_argument(
+                "the authority of the relays has no line -----BEGIN CERTIFICATE-----",
+            )),
+            Ok(roots) if roots.iter().all(is_valid) => {
+                self.roots.extend(roots);
+                Ok(self)
+            }
+            _ => Err(Status::invalid_argument(
+                "the certificate of the relays' authority is damaged; copy it again",
+            )),
+        }
+    }
+
+    /// Sets the token that admits this peer to its relays. Surrounding white space is ignored.
+    ///
+    /// A client sends the token to the relays in its ticket, but never to the public ones.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` if the token is empty, or not one line of printable ASCII.
+    pub fn relay_token(mut self, token: &str) -> Result<Self> {
+        let token = token.trim_start_matches('\u{feff}').trim();
+        if token.is_empty() {
+            return Err(Status::invalid_argument("the token of the relays is empty"));
+        }
+        if !token.bytes().all(|it| it == b' ' || it.is_ascii_graphic()) {
+            return Err(Status::invalid_argument(
+                "the token of a relay must be one line of printable ASCII characters",
+            ));
+        }
+        self.token = Some(token.to_owned());
+        Ok(self)
+    }
+
+    /// Sets the congestion control for the data that this peer sends.
+    #[must_use]
+    pub const fn congestion(mut self, congestion: Congestion) -> Self {
+        self.congestion = congestion;
+        self
+    }
+
+    /// Sets when silent servers count as lost. Its timeout also applies to the clients of a server.
+    #[must_use]
+    pub const fn liveness(mut self, liveness: LivenessConfig) -> Self {
+        self.liveness = Some(liveness);
+        self
+    }
+
+    /// Returns the relays of [`Reach::Relays`].
+    #[must_use]
+    pub fn relays(&self) -> &[RelayUrl] {
+        match &self.reach {
+            Some(Reach::Relays(relays)) => relays,
+            _ => &[],
+        }
+    }
+
+    /// Returns the builder of an endpoint with these settings. Pass the settings to its
+    /// [connector](super::IrohConnector::network) and its [server](super::IrohServer::network) too.
+    #[must_use]
+    pub fn endpoint(&self) -> Builder {
+        let relays = self.relay_map();
+        let builder = match &self.reach {
+            Some(Reach::Internet) => Endpoint::builder(presets::N0),
+            _ if relays.is_empty() => Endpoint::builder(presets::Minimal),
+            _ => Endpoint::builder(presets::Minimal)
+                .relay_mode(RelayMode::Custom(relays.clone()))
+                .address_lookup(AtRelays(self.relays().to_vec())),
+        };
+        let builder = builder.transport_config(self.transport(Distance::Near));
+        if relays.is_empty() {
+            return builder;
+        }
+        // Loading the certificates of the system takes milliseconds, and only relays need them.
+        let mut roots = rustls_native_certs::load_native_certs().certs;
+        roots.extend(self.roots.iter().cloned());
+        let builder = builder.ca_tls_config(CaTlsConfig::embedded().with_extra_roots(roots));
+        // iroh has one proxy for all relays.
+        match self
+            .proxy()
+            .inspect_err(|why| warn(&format!("relays are contacted directly, because {why}")))
+            .ok()
+            .flatten()
+            .and_then(|it| it.url.parse().ok())
+        {
+            Some(proxy) => builder.proxy_url(proxy),
+            None => builder,
+        }
+    }
+
+    /// Returns the address of an endpoint for a ticket. It contains all own relays, because the
+    /// endpoint changes to another one when its relay fails.
+    #[must_use]
+    pub fn address(&self, endpoint: &Endpoint) -> EndpointAddr {
+        let relays = self.relays().iter().cloned();
+        relays.fold(endpoint.addr(), EndpointAddr::with_relay_url)
+    }
+
+    pub(super) fn relay_map(&self) -> RelayMap {
+        let own = RelayMap::from_iter(self.relays().iter().cloned());
+        match (&self.reach, &self.token) {
+            (Some(Reach::Internet), _) => RelayMode::Default.relay_map(),
+            (_, Some(token)) => own.with_auth_token(token),
+            (_, None) => own,
+        }
+    }
+
+    /// Returns the proxy of the first relay that needs one.
+    pub(super) fn proxy(&self) -> Result<Option<Proxy>, String> {
+        let relays: Vec<RelayUrl> = self.relay_map().urls();
+        let mut proxies = relays
+            .iter()
+            .filter_map(|relay| Proxy::of(relay.host_str()?, relay.scheme() != "http").transpose());
+        proxies.next().transpose()
+    }
+
+    pub(super) fn transport(&self, distance: Distance) -> QuicTransportConfig {
+        let controller = self.congestion.factory(matches!(distance, Distance::Far));
+        let timeout = self
+            .liveness
+            .unwrap_or_default()
+            .timeout
+            .max(ROAMING_TIMEOUT);
+        let builder = transport_builder(timeout).congestion_controller_factory(controller);
+        match distance {
+            Distance::Near => builder.build(),
+            Distance::Far => builder
+                .stream_receive_window(VarInt::from_u32(FAR_STREAM_WINDOW_BYTES))
+                .build(),
+        }
+    }
+}
+
+/// Does not contain the token.
+impl fmt::Debug for NetworkConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NetworkConfig")
+            .field("reach", &self.reach)
+            .field("liveness", &self.liveness)
+            .field("congestion", &self.congestion)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Determines how peers find and reach each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reach {
+    /// Peers use only the IP addresses in a ticket, and contact no other host.
+    Direct,
+    /// Peers also use the public relays and the address lookup of n0, the makers of iroh. A server can be behind NAT, and its key is enough
+    /// to reach it.
+    Internet,
+    /// Peers also use these relays, and reach each other by key alone if they share them. iroh
+    /// replaces the path of each URL with `/relay`.
+    Relays(Vec<RelayUrl>),
+}
+
+impl Reach {
+    /// Returns what a client needs to reach `peer`.
+    #[must_use]
+    pub fn of(peer: &EndpointAddr) -> Self {
+        let relays: Vec<RelayUrl> = peer.relay_urls().cloned().collect();
+        let public = RelayMode::Default.relay_map();
+        // A server may choose another public relay after a restart. The lookup then finds it.
+        if peer.is_empty() || relays.iter().any(|relay| public.contains(relay)) {
+            Self::Internet
+        } else if relays.is_empty() {
+            Self::Direct
+        } else {
+            Self::Relays(relays)
+        }
+    }
+
+    /// Returns the builder of an endpoint with this reach and with the QUIC settings for calls.
+    #[must_use]
+    pub fn endpoint(&self) -> Builder {
+        NetworkConfig::new().reach(self.clone()).endpoint()
+    }
+}
+
+/// Distance of a peer. Far peers need large windows, which let unread streams hold more memory.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Distance {
+    Near,
+    Far,
+}
+
+/// Looks for every peer at the own relays.
+#[derive(Debug)]
+struct AtRelays(Vec<RelayUrl>);
+
+impl AddressLookup for AtRelays {
+    fn resolve(
+        &self,
+        peer: EndpointId,
+    ) -> Option<BoxStream<'static, Result<Item, address_lookup::Error>>> {
+        let relays = self.0.iter().cloned();
+        let address = relays.fold(EndpointAddr::new(peer), EndpointAddr::with_relay_url);
+        Some(stream::iter([Ok(Item::new(address.into(), "relays", None))]).boxed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use iroh::SecretKey;
+
+    use super::*;
+
+    #[test]
+    fn the_token_stays_with_own_relays() {
+        let network = NetworkConfig::new()
+            .relay_token("\u{feff}secret\r\n")
+            .unwrap();
+        let tokens = |reach| {
+            let relays: Vec<_> = network.clone().reach(reach).relay_map().relays();
+            relays
+                .iter()
+                .map(|it| it.auth_token.clone())
+                .collect::<Vec<_>>()
+        };
+        let own = Reach::Relays(vec!["https://relay.example".parse().unwrap()]);
+        assert_eq!(tokens(own), [Some("secret".to_owned())]);
+        assert!(tokens(Reach::Internet).iter().all(Option::is_none));
+        assert!(!format!("{network:?}").contains("secret"));
+    }
+
+    #[test]
+    fn invalid_tokens_and_authorities_are_refused() {
+        for token in ["", " \n", "two\nlines", "ü", "a\0b"] {
+            NetworkConfig::new().relay_token(token).unwrap_err();
+        }
+        let pem =
+            |body| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+        for text in [String::new(), "text".into(), pem("AAAA"), pem("?")] {
+            NetworkConfig::new().relay_ca(text.as_bytes()).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn clients_contact_other_hosts_only_if_the_target_needs_them() {
+        let key = EndpointAddr::new(SecretKey::generate().public());
+        let direct = key.clone().with_ip_addr((Ipv4Addr::LOCALHOST, 1).into());
+        let own: RelayUrl = "https://relay.example".parse().unwrap();
+        let public = RelayMode::Default.relay_map().urls::<Vec<_>>().remove(0);
+        for (peer, reach) in [
+            (key, Reach::Internet),
+            (direct.clone(), Reach::Direct),
+            (direct.clone().with_relay_url(public), Reach::Internet),
+            (direct.with_relay_url(own.clone()), Reach::Relays(vec![own])),
+        ] {
+            assert_eq!(Reach::of(&peer), reach);
+        }
+    }
+}
