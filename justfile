@@ -7,8 +7,18 @@ _default:
 verify:
     bash .ci/run
 
+# Checks single features, thread schedules, the programs of the releases and the instructions of the hot paths.
+thorough:
+    bash .ci/thorough
+
+# Runs all tests in the network lab, in about 20 minutes on an idle machine. `just network random` selects one, and `BLIXARD_SEED=..` repeats it.
+network *TESTS="clusters network_changes outages relays":
+    cargo test --workspace --no-run --test cli --test network
+    bash .ci/relay
+    cargo test --workspace --test network -- --include-ignored --test-threads 1 --show-output {{TESTS}}
+
 # Runs the checks that are too slow for CI, before a release. It takes hours, and needs root, `cargo-semver-checks` and a clean work tree.
-release-check: verify packages (semver "aaa05ce") (semver "70ceeb4") (upgrade "aaa05ce") (upgrade "70ceeb4") (raft "20" "aaa05ce") (raft "20" "70ceeb4") long-rounds mutants newest
+release-check: verify thorough network packages (semver "aaa05ce") (semver "70ceeb4") (upgrade "aaa05ce") (upgrade "70ceeb4") (raft "20" "aaa05ce") (raft "20" "70ceeb4") long-rounds mutants newest
     cargo check --locked -p blixard
     cargo build --locked -p blixard --features node
     CI=true bash .ci/debian
@@ -25,7 +35,7 @@ newest:
     find target/newest -mindepth 1 -maxdepth 1 ! -name target -exec rm -rf {} +
     git archive HEAD | tar -xmf - -C target/newest
     ln -sfn ../../ci-tools target/newest/target/ci-tools
-    cd target/newest && cargo update && cargo test --workspace --features blixard/node --no-fail-fast
+    cd target/newest && cargo update && cargo test --workspace --no-fail-fast
 
 # Formats the code, and applies the automatic fixes of the compiler and of clippy.
 fix:
