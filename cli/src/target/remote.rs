@@ -124,7 +124,7 @@ impl TargetArgs {
                     channel: self.pooled(connector.clone(), peer),
                     connector,
                     endpoint,
-                    network: Box::new(network),
+                    network,
                     key_file,
                 }
             }
@@ -156,12 +156,13 @@ impl TargetArgs {
 pub(crate) struct Remote(pub(crate) Transport);
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a command has one target")]
 pub(crate) enum Transport {
     Iroh {
         channel: PooledChannel<IrohConnector>,
         connector: IrohConnector,
         endpoint: Endpoint,
-        network: Box<NetworkConfig>,
+        network: NetworkConfig,
         /// `None` for a temporary key.
         key_file: Option<PathBuf>,
     },
