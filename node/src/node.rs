@@ -12,7 +12,7 @@ use blixard_rpc::{
     middleware::Measure,
     observe::Metrics,
     runner::Running,
-    transport::iroh::{Endpoint, IrohConnector, IrohServer},
+    transport::iroh::{Endpoint, IrohServer},
 };
 use blixard_services::{
     auth::{Access, Policy, Role},
@@ -149,8 +149,7 @@ impl Node {
         } else {
             None
         };
-        let connector = endpoint.clone().map(IrohConnector::new);
-        let dialler = Dialler::over(&config, connector.map(|it| it.network(network.clone())))?;
+        let dialler = Dialler::with_network(&config, endpoint.as_ref(), &network)?;
         let transport = dialler.transport(&config)?;
 
         // The access rules for calls and images.

@@ -73,117 +73,101 @@ fn on_each_transport(test: impl Fn(&str) + Sync) {
 
 #[test]
 fn members_write_at_a_round_trip_of_400_ms() {
-    in_lab(
-        "clusters::members_write_at_a_round_trip_of_400_ms",
-        &["blixard"],
-        || {
-            on_each_transport(|carry| {
-                let cluster = Cluster::new(carry, Link::of_millis(200));
-                for id in 1..=3 {
-                    assert_eq!(cluster.run(&format!("kv put a {id} -n {id}")), "a is set");
-                }
-                assert_eq!(cluster.run("kv get a"), "3");
-            });
-        },
-    );
+    in_lab(&["blixard"], || {
+        on_each_transport(|carry| {
+            let cluster = Cluster::new(carry, Link::of_millis(200));
+            for id in 1..=3 {
+                assert_eq!(cluster.run(&format!("kv put a {id} -n {id}")), "a is set");
+            }
+            assert_eq!(cluster.run("kv get a"), "3");
+        });
+    });
 }
 
 #[test]
 #[ignore = "takes minutes; `just network` runs it"]
 fn a_leader_that_cannot_commit_yields() {
-    in_lab(
-        "clusters::a_leader_that_cannot_commit_yields",
-        &["blixard"],
-        || {
-            on_each_transport(|carry| {
-                let cluster = Cluster::new(carry, Link::default());
-                let [leader, second, _] = &cluster.sites;
-                let members = format!(
-                    "{{ {} }}",
-                    cluster.sites.each_ref().map(Site::address).join(", ")
+    in_lab(&["blixard"], || {
+        on_each_transport(|carry| {
+            let cluster = Cluster::new(carry, Link::default());
+            let [leader, second, _] = &cluster.sites;
+            let members = format!(
+                "{{ {} }}",
+                cluster.sites.each_ref().map(Site::address).join(", ")
+            );
+            let faults: [(&str, &dyn Fn()); 5] = [
+                ("slow", &|| leader.set_link(Link::of_millis(300))),
+                ("too slow", &|| leader.set_link(Link::of_millis(2500))),
+                ("deaf", &|| {
+                    leader.block(&format!("iif wan ip saddr {members}"))
+                }),
+                ("mute", &|| {
+                    leader.block(&format!("iif lan ip daddr {members}"))
+                }),
+                ("partial", &|| {
+                    leader.block(&format!("ip daddr {}", second.address()))
+                }),
+            ];
+            for (name, fault) in faults {
+                until(
+                    &cluster.admin,
+                    &cluster.line("member lead 1"),
+                    "is the leader",
                 );
-                let faults: [(&str, &dyn Fn()); 5] = [
-                    ("slow", &|| leader.set_link(Link::of_millis(300))),
-                    ("too slow", &|| leader.set_link(Link::of_millis(2500))),
-                    ("deaf", &|| {
-                        leader.block(&format!("iif wan ip saddr {members}"))
-                    }),
-                    ("mute", &|| {
-                        leader.block(&format!("iif lan ip daddr {members}"))
-                    }),
-                    ("partial", &|| {
-                        leader.block(&format!("ip daddr {}", second.address()))
-                    }),
-                ];
-                for (name, fault) in faults {
-                    until(
-                        &cluster.admin,
-                        &cluster.line("member lead 1"),
-                        "is the leader",
-                    );
-                    fault();
-                    let since = Instant::now();
-                    // A write during the change of the leader can fail, because its outcome is unknown.
-                    until(&cluster.admin, &cluster.line("kv put a b -n 3"), "a is set");
-                    println!("{carry}, {name}: written after {:?}", since.elapsed());
-                    assert!(since.elapsed() < Duration::from_secs(20), "{name}");
-                    sleep(Duration::from_secs(6));
-                    assert_eq!(cluster.run("kv put a c -n 3"), "a is set", "{name}");
-                    leader.heal();
-                    leader.set_link(Link::default());
-                    sleep(Duration::from_secs(8));
-                }
-            });
-        },
-    );
+                fault();
+                let since = Instant::now();
+                // A write during the change of the leader can fail, because its outcome is unknown.
+                until(&cluster.admin, &cluster.line("kv put a b -n 3"), "a is set");
+                println!("{carry}, {name}: written after {:?}", since.elapsed());
+                assert!(since.elapsed() < Duration::from_secs(20), "{name}");
+                sleep(Duration::from_secs(6));
+                assert_eq!(cluster.run("kv put a c -n 3"), "a is set", "{name}");
+                leader.heal();
+                leader.set_link(Link::default());
+                sleep(Duration::from_secs(8));
+            }
+        });
+    });
 }
 
 #[test]
 #[ignore = "takes minutes; `just network` runs it"]
 fn a_node_reports_a_timeout_that_is_too_short() {
-    in_lab(
-        "clusters::a_node_reports_a_timeout_that_is_too_short",
-        &["blixard"],
-        || {
-            on_each_transport(|carry| {
-                let cluster = Cluster::new(carry, Link::default());
-                for site in &cluster.sites {
-                    site.set_link(Link::of_millis(600));
-                }
-                until(
-                    &cluster.admin,
-                    &cluster.line("node status"),
-                    "election_timeout_ms",
-                );
-            });
-        },
-    );
+    in_lab(&["blixard"], || {
+        on_each_transport(|carry| {
+            let cluster = Cluster::new(carry, Link::default());
+            for site in &cluster.sites {
+                site.set_link(Link::of_millis(600));
+            }
+            until(
+                &cluster.admin,
+                &cluster.line("node status"),
+                "election_timeout_ms",
+            );
+        });
+    });
 }
 
 #[test]
 #[ignore = "takes minutes; `just network` runs it"]
 fn commands_work_at_every_distance() {
-    in_lab(
-        "clusters::commands_work_at_every_distance",
-        &["blixard"],
-        || {
-            on_each_transport(|carry| {
-                let cluster = Cluster::new(carry, Link::default());
-                for millis in [0, 50, 100, 150, 200, 250, 300, 400, 500, 700, 1000] {
-                    cluster.admin.set_link(Link::of_millis(millis));
-                    for command in [
-                        "kv put a b",
-                        "vm ls",
-                        "image ls",
-                        "member ls",
-                        "node status",
-                    ] {
-                        cluster.run(command);
-                    }
+    in_lab(&["blixard"], || {
+        on_each_transport(|carry| {
+            let cluster = Cluster::new(carry, Link::default());
+            for millis in [0, 50, 100, 150, 200, 250, 300, 400, 500, 700, 1000] {
+                cluster.admin.set_link(Link::of_millis(millis));
+                for command in [
+                    "kv put a b",
+                    "vm ls",
+                    "image ls",
+                    "member ls",
+                    "node status",
+                ] {
+                    cluster.run(command);
                 }
-            });
-        },
-    );
+            }
+        });
+    });
 }
 
 #[test]
@@ -192,8 +176,7 @@ fn nodes_behind_nat_join_write_and_move_a_machine() {
     if !tools::installed("qemu-system-x86_64") {
         return;
     }
-    let name = "clusters::nodes_behind_nat_join_write_and_move_a_machine";
-    in_lab(name, &["blixard", "iroh-relay"], || {
+    in_lab(&["blixard", "iroh-relay"], || {
         let relay = Relay::of_the_manual();
         let [first, second, third, admin] = [Nat::Cone, Nat::Cone, Nat::Symmetric, Nat::Cone]
             .map(|nat| Site::new(nat, Link::of_millis(10)));
@@ -249,16 +232,12 @@ fn nodes_behind_nat_join_write_and_move_a_machine() {
 
 #[test]
 fn join_refuses_a_node_that_the_members_cannot_reach() {
-    in_lab(
-        "clusters::join_refuses_a_node_that_the_members_cannot_reach",
-        &["blixard"],
-        || {
-            let cluster = Cluster::new("grpc", Link::default());
-            let token = cluster.run("node token --role node 2>/dev/null");
-            let join = |folder| format!("blixard node join {token} {folder}");
-            let (joined, text) = Site::new(Nat::Cone, Link::default()).attempt(&join("hidden"));
-            assert!(!joined && text.contains("behind NAT"), "{text}");
-            Site::public().run(&join("public"));
-        },
-    );
+    in_lab(&["blixard"], || {
+        let cluster = Cluster::new("grpc", Link::default());
+        let token = cluster.run("node token --role node 2>/dev/null");
+        let join = |folder| format!("blixard node join {token} {folder}");
+        let (joined, text) = Site::new(Nat::Cone, Link::default()).attempt(&join("hidden"));
+        assert!(!joined && text.contains("behind NAT"), "{text}");
+        Site::public().run(&join("public"));
+    });
 }

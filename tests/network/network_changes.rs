@@ -78,59 +78,51 @@ const CALLS: Duration = Duration::from_secs(9);
 
 #[test]
 fn calls_survive_a_network_change_of_the_client() {
-    in_lab(
-        "network_changes::calls_survive_a_network_change_of_the_client",
-        &[],
-        || {
-            let server = Site::public();
-            let (_server, ticket) = serve(&server, "");
-            let check = |change: Change| {
-                let (client, other) = (Site::public(), Site::public());
-                // The client takes the place of the host at the other site.
-                other.run(&format!(
-                    "ip link set eth0 netns {} name eth1 up",
-                    client.name()
-                ));
-                let run_ip = |lines: &[&str]| {
-                    for line in lines {
-                        let line = line
-                            .replace("{n}", &client.network)
-                            .replace("{m}", &other.network);
-                        client.run(&format!("ip {}", line.replace("{s}", &server.network)));
-                    }
-                };
-                let longest = survive(&client, &ticket, CALLS, |_| {
-                    run_ip(change.before);
-                    sleep(change.outage);
-                    run_ip(change.after);
-                });
-                println!("{}: paused for {longest:?}", change.name);
-            };
-            scope(|scope| {
-                for change in CHANGES {
-                    scope.spawn(|| check(change));
+    in_lab(&[], || {
+        let server = Site::public();
+        let (_server, ticket) = serve(&server, "");
+        let check = |change: Change| {
+            let (client, other) = (Site::public(), Site::public());
+            // The client takes the place of the host at the other site.
+            other.run(&format!(
+                "ip link set eth0 netns {} name eth1 up",
+                client.name()
+            ));
+            let run_ip = |lines: &[&str]| {
+                for line in lines {
+                    let line = line
+                        .replace("{n}", &client.network)
+                        .replace("{m}", &other.network);
+                    client.run(&format!("ip {}", line.replace("{s}", &server.network)));
                 }
+            };
+            let longest = survive(&client, &ticket, CALLS, |_| {
+                run_ip(change.before);
+                sleep(change.outage);
+                run_ip(change.after);
             });
-        },
-    );
+            println!("{}: paused for {longest:?}", change.name);
+        };
+        scope(|scope| {
+            for change in CHANGES {
+                scope.spawn(|| check(change));
+            }
+        });
+    });
 }
 
 #[test]
 fn calls_survive_a_short_outage_of_the_server() {
-    in_lab(
-        "network_changes::calls_survive_a_short_outage_of_the_server",
-        &[],
-        || {
-            let server = Site::public();
-            let (_server, ticket) = serve(&server, "");
-            survive(&Site::public(), &ticket, Duration::from_secs(4), |_| {
-                server.run(&format!(
+    in_lab(&[], || {
+        let server = Site::public();
+        let (_server, ticket) = serve(&server, "");
+        survive(&Site::public(), &ticket, Duration::from_secs(4), |_| {
+            server.run(&format!(
                 "ip link set eth0 down; sleep 1; ip link set eth0 up; ip route add default via {}.1",
                 server.network
             ));
-            });
-        },
-    );
+        });
+    });
 }
 
 /// Maximum time until a killed process is detected. An idle machine needs five seconds.
@@ -138,34 +130,29 @@ const MAX_DETECTION_TIME: Duration = Duration::from_secs(9);
 
 #[test]
 fn a_killed_process_is_detected_by_its_closed_port() {
-    in_lab(
-        "network_changes::a_killed_process_is_detected_by_its_closed_port",
-        &[],
-        || {
-            // A server asks the port of a client only in private networks.
-            let sites = [(); 3].map(|()| Site::new(Nat::Vpn, Link::default()));
-            let (server, ticket) = serve(&sites[0], "");
-            let [killed, survivor] =
-                [1, 2].map(|at| sites[at].start(&format!("roamer hang {ticket}")));
-            assert_eq!([server.line(), server.line()], ["hanging"; 2]);
-            drop(killed);
-            let since = Instant::now();
-            assert_eq!(server.line(), "ended");
-            assert!(
-                since.elapsed() < MAX_DETECTION_TIME,
-                "{:?}",
-                since.elapsed()
-            );
+    in_lab(&[], || {
+        // A server asks the port of a client only in private networks.
+        let sites = [(); 3].map(|()| Site::new(Nat::Vpn, Link::default()));
+        let (server, ticket) = serve(&sites[0], "");
+        let [killed, survivor] = [1, 2].map(|at| sites[at].start(&format!("roamer hang {ticket}")));
+        assert_eq!([server.line(), server.line()], ["hanging"; 2]);
+        drop(killed);
+        let since = Instant::now();
+        assert_eq!(server.line(), "ended");
+        assert!(
+            since.elapsed() < MAX_DETECTION_TIME,
+            "{:?}",
+            since.elapsed()
+        );
 
-            drop(server);
-            let since = Instant::now();
-            let status = survivor.line();
-            assert!(
-                since.elapsed() < MAX_DETECTION_TIME,
-                "{:?}",
-                since.elapsed()
-            );
-            assert!(status.contains("UNAVAILABLE"), "{status}");
-        },
-    );
+        drop(server);
+        let since = Instant::now();
+        let status = survivor.line();
+        assert!(
+            since.elapsed() < MAX_DETECTION_TIME,
+            "{:?}",
+            since.elapsed()
+        );
+        assert!(status.contains("UNAVAILABLE"), "{status}");
+    });
 }

@@ -122,108 +122,91 @@ fn each_fault(servers: &[(Nat, bool)], time: Duration) -> Vec<(String, Duration)
 
 #[test]
 fn calls_survive_ten_seconds_of_silence() {
-    in_lab(
-        "outages::calls_survive_ten_seconds_of_silence",
-        &["iroh-relay"],
-        || {
-            each_fault(
-                &[(Nat::None, false), (Nat::Symmetric, true)],
-                Duration::from_secs(10),
-            );
-        },
-    );
+    in_lab(&["iroh-relay"], || {
+        each_fault(
+            &[(Nat::None, false), (Nat::Symmetric, true)],
+            Duration::from_secs(10),
+        );
+    });
 }
 
 #[test]
 #[ignore = "needs an idle machine; `just network` runs it"]
 fn calls_continue_soon_after_half_a_minute() {
-    in_lab(
-        "outages::calls_continue_soon_after_half_a_minute",
-        &["iroh-relay"],
-        || {
-            let servers = [
-                (Nat::None, false),
-                (Nat::None, true),
-                (Nat::Symmetric, true),
-            ];
-            let pauses = each_fault(&servers, Duration::from_secs(30));
-            for (name, pause) in pauses {
-                println!("{name}: paused for {pause:?}");
-                // iroh waits for up to 32 seconds before it tries a relay again that has refused it.
-                let allowed = if name.starts_with("RelayDown") {
-                    65
-                } else {
-                    33
-                };
-                assert!(pause < Duration::from_secs(allowed), "{name}");
-            }
-        },
-    );
+    in_lab(&["iroh-relay"], || {
+        let servers = [
+            (Nat::None, false),
+            (Nat::None, true),
+            (Nat::Symmetric, true),
+        ];
+        let pauses = each_fault(&servers, Duration::from_secs(30));
+        for (name, pause) in pauses {
+            println!("{name}: paused for {pause:?}");
+            // iroh waits for up to 32 seconds before it tries a relay again that has refused it.
+            let allowed = if name.starts_with("RelayDown") {
+                65
+            } else {
+                33
+            };
+            assert!(pause < Duration::from_secs(allowed), "{name}");
+        }
+    });
 }
 
 #[test]
 #[ignore = "takes minutes; `just network` runs it"]
 fn calls_survive_random_faults() {
-    in_lab(
-        "outages::calls_survive_random_faults",
-        &["iroh-relay"],
-        || {
-            let mut seed = Seed::of_this_run();
-            scope(|scope| {
-                for (nat, has_relay) in [
-                    (Nat::None, false),
-                    (Nat::None, true),
-                    (Nat::Symmetric, true),
-                ]
-                .repeat(3)
-                {
-                    let faults = [(); 8].map(|()| {
-                        let fault = FAULTS[seed.below(FAULTS.len() as u64) as usize];
-                        (fault, Duration::from_millis(seed.within(100..30_000)))
-                    });
-                    let name = format!("{nat:?}, {has_relay}: {faults:?}");
-                    let run =
-                        move || Pair::new(nat, has_relay).survive(&faults, Duration::from_secs(5));
-                    std::thread::Builder::new()
-                        .name(name)
-                        .spawn_scoped(scope, run)
-                        .unwrap();
-                }
-            });
-        },
-    );
+    in_lab(&["iroh-relay"], || {
+        let mut seed = Seed::of_this_run();
+        scope(|scope| {
+            for (nat, has_relay) in [
+                (Nat::None, false),
+                (Nat::None, true),
+                (Nat::Symmetric, true),
+            ]
+            .repeat(3)
+            {
+                let faults = [(); 8].map(|()| {
+                    let fault = FAULTS[seed.below(FAULTS.len() as u64) as usize];
+                    (fault, Duration::from_millis(seed.within(100..30_000)))
+                });
+                let name = format!("{nat:?}, {has_relay}: {faults:?}");
+                let run =
+                    move || Pair::new(nat, has_relay).survive(&faults, Duration::from_secs(5));
+                std::thread::Builder::new()
+                    .name(name)
+                    .spawn_scoped(scope, run)
+                    .unwrap();
+            }
+        });
+    });
 }
 
 #[test]
 #[ignore = "takes minutes; `just network` runs it"]
 fn a_stream_moves_to_the_relay_and_back() {
-    in_lab(
-        "outages::a_stream_moves_to_the_relay_and_back",
-        &["iroh-relay"],
-        || {
-            let pair = Pair::new(Nat::None, true);
-            let longest = survive(&pair.client, &pair.ticket, Duration::from_secs(150), |_| {
-                sleep(Duration::from_secs(3));
-                pair.client.block("meta l4proto udp");
-                sleep(Duration::from_secs(40));
-                pair.client.heal();
-                pair.client.router.run("nft 'add quota lab seen over 100 kbytes; add rule lab passing meta l4proto udp quota name seen'");
-                until(
-                    &pair.client.router,
-                    "nft -j list quota lab seen | grep -Eo 'used.: [0-9]{6}'",
-                    "used",
-                );
-            });
-            println!("longest pause: {longest:?}");
-            assert!(longest < Duration::from_secs(20));
-        },
-    );
+    in_lab(&["iroh-relay"], || {
+        let pair = Pair::new(Nat::None, true);
+        let longest = survive(&pair.client, &pair.ticket, Duration::from_secs(150), |_| {
+            sleep(Duration::from_secs(3));
+            pair.client.block("meta l4proto udp");
+            sleep(Duration::from_secs(40));
+            pair.client.heal();
+            pair.client.router.run("nft 'add quota lab seen over 100 kbytes; add rule lab passing meta l4proto udp quota name seen'");
+            until(
+                &pair.client.router,
+                "nft -j list quota lab seen | grep -Eo 'used.: [0-9]{6}'",
+                "used",
+            );
+        });
+        println!("longest pause: {longest:?}");
+        assert!(longest < Duration::from_secs(20));
+    });
 }
 
 #[test]
 fn a_restarted_server_is_used_although_its_connection_is_open() {
-    let name = "outages::a_restarted_server_is_used_although_its_connection_is_open";
-    in_lab(name, &["iroh-relay"], || {
+    in_lab(&["iroh-relay"], || {
         let check = |nat, has_relay| {
             let pair = Pair::new(nat, has_relay);
             // As on most hosts, a closed port does not answer.

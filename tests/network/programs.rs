@@ -12,13 +12,13 @@ use blixard_harness::{
     tools,
 };
 
-/// Runs the named test in a lab. Skips the test unless the build folder has the `programs`.
-pub(crate) fn in_lab(name: &str, programs: &[&str], test: impl FnOnce()) {
+/// Runs the current test in a lab. Skips the test unless the build folder has the `programs`.
+pub(crate) fn in_lab(programs: &[&str], test: impl FnOnce()) {
     let built = Path::new(env!("CARGO_BIN_EXE_roamer")).parent().unwrap();
     if let Some(missing) = programs.iter().find(|it| !built.join(it).exists()) {
         return tools::skip(&format!("there is no {missing}; `just network` builds it"));
     }
-    if lab::enter(name) {
+    if lab::enter() {
         for program in programs.iter().chain(&["roamer"]) {
             symlink(built.join(program), Path::new(lab::PROGRAMS).join(program)).unwrap();
         }

@@ -97,6 +97,7 @@ async fn last(client: &LastingClient<Channel>, millis: u64) -> Result<()> {
             assert_eq!(numbers.next().await.transpose()?, Some(expected));
             longest = longest.max(began.elapsed());
         }
+        assert_eq!(numbers.next().await.transpose()?, None);
         Ok(longest)
     };
     let upload = async {

@@ -7,8 +7,7 @@ use std::{
 };
 
 use blixard_raft_transport::openraft::{MemberInfo, Recovery, recover};
-use blixard_rpc::{CallOptions, NetworkConfig, status::OneLine, transport::iroh::IrohConnector};
-
+use blixard_rpc::{CallOptions, NetworkConfig, status::OneLine};
 use blixard_services::status::{NodeStatus as _, NodeStatusClient};
 use tokio::task::JoinSet;
 
@@ -124,8 +123,7 @@ pub(crate) async fn alive(
     } else {
         None
     };
-    let connector = endpoint.clone().map(IrohConnector::new);
-    let dialler = Dialler::over(config, connector.map(|it| it.network(network.clone())))?;
+    let dialler = Dialler::with_network(config, endpoint.as_ref(), network)?;
     let mut asked = JoinSet::new();
     for (id, info) in members.iter().filter(|it| it.0 != config.node.id) {
         let configured = config.members.iter().find(|it| it.id == *id).cloned();

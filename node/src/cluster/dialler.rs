@@ -4,7 +4,7 @@ use std::{fmt, fs, path::Path, time::Duration};
 
 use blixard_raft_transport::{Network, Transport, TransportConfig};
 use blixard_rpc::{
-    Channel, Pool, Result, Status,
+    Channel, NetworkConfig, Pool, Result, Status,
     runner::DualChannel,
     transport::{
         grpc::{ClientTls, GrpcConnector},
@@ -34,7 +34,17 @@ impl Dialler {
         Self::over(config, endpoint.cloned().map(IrohConnector::new))
     }
 
-    pub(crate) fn over(config: &NodeConfig, iroh: Option<IrohConnector>) -> Result<Self, Failure> {
+    /// Same as [`new`](Self::new), for an endpoint that was created with `network`.
+    pub(crate) fn with_network(
+        config: &NodeConfig,
+        endpoint: Option<&Endpoint>,
+        network: &NetworkConfig,
+    ) -> Result<Self, Failure> {
+        let connector = |it: &Endpoint| IrohConnector::new(it.clone()).network(network.clone());
+        Self::over(config, endpoint.map(connector))
+    }
+
+    fn over(config: &NodeConfig, iroh: Option<IrohConnector>) -> Result<Self, Failure> {
         let tls = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
         let mut grpc = None;
         if let Some(tls) = tls

@@ -89,6 +89,12 @@ impl Budget {
         Self::with(max_stalled, None, make_room)
     }
 
+    /// Creates the budget of a client without a connection.
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(super) fn detached() -> Self {
+        Self::new(super::io::SPARE_STREAMS, |_| {})
+    }
+
     /// Creates the budget of a server's connection. Its responses may be unread as far as the limits of the server allow.
     pub(super) fn of_server(
         accounts: Option<Accounts>,
@@ -419,7 +425,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn streams_write_once_no_lane_is_blocked() {
-        let budget = Budget::new(64, |_| {});
+        let budget = Budget::detached();
         let lanes = [budget.lane_is_blocked(), budget.lane_is_blocked()];
         let write = budget.after_lanes(|_| Poll::Ready(Instant::now()));
         let free = async {
@@ -436,7 +442,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lane_that_stays_blocked_delays_streams_only_briefly() {
-        let budget = Budget::new(64, |_| {});
+        let budget = Budget::detached();
         let _lane = budget.lane_is_blocked();
         let begin = Instant::now();
         let written = budget.after_lanes(|_| Poll::Ready(Instant::now())).await;
@@ -446,7 +452,7 @@ mod tests {
 
     #[test]
     fn turns_are_short_while_there_are_small_calls() {
-        let budget = Budget::new(64, |_| {});
+        let budget = Budget::detached();
         assert_eq!(budget.turn_bytes(), LONG_TURN_BYTES);
         budget.on_lane_frame();
         for _ in 0..SHORT_TURNS {
@@ -459,7 +465,7 @@ mod tests {
     fn the_peak_of_a_server_is_the_highest_peak_of_its_connections() {
         let peaks = Peaks::default();
         assert_eq!(peaks.most_bytes(), 0);
-        let (first, second) = (Budget::new(64, |_| {}), Budget::new(64, |_| {}));
+        let (first, second) = (Budget::detached(), Budget::detached());
         let watched = [peaks.watch(&first), peaks.watch(&second)];
         first.add(30);
         first.sub(30);

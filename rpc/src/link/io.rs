@@ -91,9 +91,12 @@ pub trait Link: Clone + Send + Sync + 'static {
 
     /// Returns the number of streams that may be full and unread without blocking the connection.
     fn spare_streams(&self) -> usize {
-        64
+        SPARE_STREAMS
     }
 }
+
+/// Default of [`Link::spare_streams`].
+pub(super) const SPARE_STREAMS: usize = 64;
 
 /// Packet counters of a connection since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

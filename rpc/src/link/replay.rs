@@ -31,7 +31,7 @@ pub struct Replay {
 /// Panics if the reader waits although all bytes have arrived and the whole budget is available. Both would be bugs of the reader.
 #[must_use]
 pub fn replay(chunks: Vec<Bytes>) -> Replay {
-    let budget = Budget::new(64, |_| {});
+    let budget = Budget::detached();
     let mut reader = FrameReader::new(Chunks(chunks.into()), budget.clone());
     reader.allow_data();
     let mut frames = Vec::new();

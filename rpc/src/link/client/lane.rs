@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn a_retired_lane_ends_only_after_its_calls_and_its_last_frame() {
         let calls = Calls::<()>::new(IdSource::new().for_lane());
-        let outbox = Outbox::new(Budget::new(64, |_| {}), calls);
+        let outbox = Outbox::new(Budget::detached(), calls);
         assert!(!has_retired(&outbox));
         let id = outbox.calls(|calls| calls.begin(Waker::noop().clone()));
         outbox.retire();

@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn the_buffer_is_small_on_an_idle_lane_and_large_on_a_busy_one() {
-        let outbox = Outbox::new(Budget::new(64, |_| {}), ());
+        let outbox = Outbox::new(Budget::detached(), ());
         let cx = Context::from_waker(Waker::noop());
         let capacity_after = |bytes: usize| {
             outbox.put(Wake::Now, |out| out.extend_from_slice(&vec![7; bytes]));

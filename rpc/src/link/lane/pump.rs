@@ -324,7 +324,7 @@ mod tests {
         };
         let mut received = BytesMut::new();
         (0..1000).for_each(|_| frame(&mut received));
-        let budget = Budget::new(64, |_| {});
+        let budget = Budget::detached();
         let outbox = Outbox::new(budget.clone(), ());
         outbox.put(Wake::Never, frame);
         let reader = FrameReader::new(Ended(received.freeze()), budget);

@@ -264,7 +264,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_task_completes_what_a_caller_has_begun() {
-        let budget = Budget::new(64, |_| {});
+        let budget = Budget::detached();
         let (stream, outbox) = (Narrow::default(), Outbox::new(budget.clone(), ()));
         let shared = Arc::new(SharedPump::new());
         assert!(shared.try_take().is_none(), "the task does not run yet");

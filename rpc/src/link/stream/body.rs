@@ -255,7 +255,7 @@ mod tests {
             put(&mut sent, FrameType::StreamData, &messages);
             put(&mut sent, FrameType::StreamData, &messages);
             put(&mut sent, FrameType::StreamEnd, &[]);
-            let reader = FrameReader::new(Arrived(vec![sent.freeze()]), Budget::new(64, |_| {}));
+            let reader = FrameReader::new(Arrived(vec![sent.freeze()]), Budget::detached());
             let body = RecvBody::new(reader, Side::Client, Codec::Postcard, false, ());
             let (mut body, mut count, mut polls) = (Body::stream(body), 0, 0);
             poll_fn(|cx| {
@@ -294,7 +294,7 @@ mod tests {
         {
             let mut arrived: Vec<_> = sent.chunks(pieces).map(|it| sent.slice_ref(it)).collect();
             arrived.reverse();
-            let reader = FrameReader::new(Arrived(arrived), Budget::new(64, |_| {}));
+            let reader = FrameReader::new(Arrived(arrived), Budget::detached());
             let body = RecvBody::new(reader, Side::Client, Codec::Postcard, false, ());
             let (mut body, mut got) = (Body::stream(body), Vec::new());
             for turn in 0.. {
@@ -324,7 +324,7 @@ mod tests {
         let first_bytes = sent.len();
         put(&mut sent, FrameType::StreamData, &[b"b"]);
         sent.truncate(first_bytes + HEADER_BYTES);
-        let reader = FrameReader::new(Arrived(vec![sent.freeze()]), Budget::new(64, |_| {}));
+        let reader = FrameReader::new(Arrived(vec![sent.freeze()]), Budget::detached());
         let body = RecvBody::new(reader, Side::Server, Codec::Postcard, true, ());
         let mut body = Body::stream(body);
         assert_eq!(body.next().await.unwrap().unwrap(), "a");
@@ -337,7 +337,7 @@ mod tests {
         let mut sent = BytesMut::new();
         put(&mut sent, FrameType::StreamData, &[b"a", b"b"]);
         put(&mut sent, FrameType::Ping, &[]);
-        let reader = FrameReader::new(Arrived(vec![sent.freeze()]), Budget::new(64, |_| {}));
+        let reader = FrameReader::new(Arrived(vec![sent.freeze()]), Budget::detached());
         let body = RecvBody::new(reader, Side::Client, Codec::Postcard, false, ());
         let mut body = Body::stream(body);
         let batch = poll_fn(|cx| body.poll_batch(cx)).await.unwrap().unwrap();

@@ -436,7 +436,7 @@ mod tests {
     #[tokio::test]
     async fn a_message_over_the_limit_does_not_mark_its_call_as_not_accepted() {
         let message = Bytes::from(vec![7; limits::MAX_ENCODED_BYTES + 1]);
-        let written = write(&Budget::new(64, |_| {}), &message, true).await;
+        let written = write(&Budget::detached(), &message, true).await;
         let Err(WriteError::Status(status)) = written else {
             panic!("{written:?}");
         };
@@ -453,7 +453,7 @@ mod tests {
                 batch.extend_from_slice(&[7; 64]);
             }
             let (half, id) = (Half { is_read: true }, RequestId([1; 16]));
-            let mut writer = CallWriter::new(half, id, Codec::Postcard, Budget::new(64, |_| {}));
+            let mut writer = CallWriter::new(half, id, Codec::Postcard, Budget::detached());
             let mut write = pin!(writer.write_messages(Batch::written(batch.freeze())));
             let mut polls = 0;
             let written = poll_fn(|cx| {
@@ -467,7 +467,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unread_large_messages_do_not_block_others() {
-        let budget = Budget::new(64, |_| {});
+        let budget = Budget::detached();
         let message = Bytes::from(vec![7; limits::MAX_MESSAGE_BYTES]);
         let unread = join_all((0..10).map(|_| write(&budget, &message, false)));
         let read = async {

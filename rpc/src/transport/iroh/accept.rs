@@ -23,9 +23,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     config::{ALPN, FAR_ALPN},
+    congestion::Distance,
     connect::IrohPeer,
     link::IrohLink,
-    network::{Distance, NetworkConfig},
+    network::NetworkConfig,
     quotas::{Quotas, Share},
 };
 use crate::{

@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
     config::{ALPN, FAR_ALPN},
+    congestion::Distance,
     error::explain_dial,
     handle::EndpointHandle,
     link::IrohLink,
-    network::{Distance, NetworkConfig},
+    network::NetworkConfig,
     port::{is_local, is_own},
 };
 use crate::{
@@ -141,7 +142,7 @@ impl IrohConnector {
         let far = self
             .endpoint
             .connect_with_opts(address.clone(), ALPN, options);
-        Ok(link(far.await?.await?).far(true))
+        Ok(link(far.await?.await?).far())
     }
 
     /// Resolves to the reason when the time for dialling has passed.

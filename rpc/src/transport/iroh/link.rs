@@ -90,11 +90,9 @@ impl IrohLink {
         }
     }
 
-    /// Records whether the connection has the windows for a far peer.
-    pub(super) const fn far(mut self, is_far: bool) -> Self {
-        if is_far {
-            self.stream_window_bytes = FAR_STREAM_WINDOW_BYTES;
-        }
+    /// Records that the connection has the windows for a far peer.
+    pub(super) const fn far(mut self) -> Self {
+        self.stream_window_bytes = FAR_STREAM_WINDOW_BYTES;
         self
     }
 

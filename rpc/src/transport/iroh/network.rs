@@ -13,7 +13,7 @@ use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{
     config::{FAR_STREAM_WINDOW_BYTES, ROAMING_TIMEOUT, transport_builder},
-    congestion::Congestion,
+    congestion::{Congestion, Distance},
 };
 use crate::{
     explain::warn,
@@ -191,7 +191,7 @@ impl NetworkConfig {
     }
 
     pub(super) fn transport(&self, distance: Distance) -> QuicTransportConfig {
-        let controller = self.congestion.factory(matches!(distance, Distance::Far));
+        let controller = self.congestion.factory(distance);
         let timeout = self
             .liveness
             .unwrap_or_default()
@@ -253,13 +253,6 @@ impl Reach {
     pub fn endpoint(&self) -> Builder {
         NetworkConfig::new().reach(self.clone()).endpoint()
     }
-}
-
-/// Distance of a peer. Far peers need large windows, which let unread streams hold more memory.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Distance {
-    Near,
-    Far,
 }
 
 /// Looks for every peer at the own relays.

@@ -132,10 +132,9 @@ impl NetworkConfig {
     /// Connects with a temporary key, because a second connection with the key of the endpoint would
     /// take over its packets. The error continues the words "the relay".
     async fn connect_to(&self, endpoint: &Endpoint, relay: &RelayUrl) -> Result<(), String> {
-        let cannot = |why| format!("cannot be reached: {why}");
         let resolver = endpoint
             .dns_resolver()
-            .map_err(|it| cannot(it.to_string()))?;
+            .map_err(|why| format!("cannot be reached: {why}"))?;
         let mut client = ClientBuilder::new(relay.clone(), SecretKey::generate(), resolver.clone())
             .tls_client_config(endpoint.tls_config().clone());
         let token = self

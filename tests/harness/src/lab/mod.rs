@@ -20,16 +20,18 @@ pub const PROGRAMS: &str = "/run/programs";
 
 const INSIDE: &str = "BLIXARD_IN_LAB";
 
-/// Runs the named test again in a lab and in an empty folder, and returns `true` in that process. In the first process it returns `false` once the test has
+/// Runs the current test again in a lab and in an empty folder, and returns `true` in that process. In the first process it returns `false` once the test has
 /// passed in the lab, or was skipped for a printed reason.
 ///
 /// # Panics
 /// If the test fails in the lab, or if `CI` is set and the user cannot create namespaces.
 #[must_use]
-pub fn enter(test: &str) -> bool {
+pub fn enter() -> bool {
     if open() {
         return true;
     }
+    let thread = std::thread::current();
+    let test = thread.name().expect("a test's thread has its name");
     match again() {
         Ok(mut command) => {
             let arguments = ["--exact", test, "--include-ignored", "--nocapture"];

@@ -28,10 +28,10 @@ pub enum Congestion {
 }
 
 impl Congestion {
-    pub(super) fn factory(self, is_far: bool) -> Arc<dyn ControllerFactory + Send + Sync> {
-        Arc::new(PersistFactory(match (self, is_far) {
-            (Self::Cubic, _) | (Self::Auto, false) => Arc::new(CubicConfig::default()),
-            (Self::Bbr, _) | (Self::Auto, true) => Arc::new(BbrFactory),
+    pub(super) fn factory(self, distance: Distance) -> Arc<dyn ControllerFactory + Send + Sync> {
+        Arc::new(PersistFactory(match (self, distance) {
+            (Self::Cubic, _) | (Self::Auto, Distance::Near) => Arc::new(CubicConfig::default()),
+            (Self::Bbr, _) | (Self::Auto, Distance::Far) => Arc::new(BbrFactory),
             (Self::Bbr3, _) => Arc::new(Bbr3Config::default()),
         }))
     }
@@ -51,4 +51,11 @@ impl FromStr for Congestion {
             )),
         }
     }
+}
+
+/// Distance of a peer. Far peers need large windows, which let unread streams hold more memory.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Distance {
+    Near,
+    Far,
 }

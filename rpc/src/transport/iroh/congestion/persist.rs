@@ -138,12 +138,17 @@ const ROOM_BYTES: u64 = 4096;
 
 #[cfg(test)]
 mod tests {
-    use super::{super::Congestion, *};
+    use super::{
+        super::{Congestion, Distance},
+        *,
+    };
 
     #[test]
     fn a_full_window_admits_one_packet_after_a_pause() {
         let long_ago = Instant::now() - PAUSE;
-        let mut controller = Congestion::Cubic.factory(false).build(long_ago, 1200);
+        let mut controller = Congestion::Cubic
+            .factory(Distance::Near)
+            .build(long_ago, 1200);
         (0..100).for_each(|number| controller.on_packet_sent(long_ago, 1200, number));
         assert!(controller.window() >= 101 * 1200);
         controller.on_packet_sent(Instant::now() + PAUSE * 100, 1200, 100);
