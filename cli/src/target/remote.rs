@@ -33,7 +33,7 @@ pub(crate) struct TargetArgs {
     pub(crate) target: Option<String>,
     #[command(flatten)]
     credentials: Credentials,
-    /// Time limit for connecting [default: 5s, and more if a relay is far away]
+    /// Time limit for connecting [default: 5s; calls over iroh wait 20s for a silent host]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
     connect_timeout: Option<Duration>,
     /// Time after which the connection to a silent peer is closed, over iroh [default: 75s]

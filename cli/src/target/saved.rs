@@ -146,6 +146,7 @@ impl Targets {
                 table[key] = value(absolute_text(path)?);
             }
         }
+        saved.credentials.network()?;
         table.extend(
             saved
                 .credentials

@@ -9,7 +9,7 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Code, Context, NetworkConfig, Status,
+    Channel, Code, Connect as _, Context, NetworkConfig, Status,
     transport::{
         grpc::key_link,
         iroh::{IrohConnector, SecretKey},
@@ -149,9 +149,15 @@ async fn ask(
     let connector = IrohConnector::new(endpoint.clone()).network(network.clone());
     let mut problems = String::new();
     let mut admitted = None;
-    for (member, (_, address)) in token.peers().zip(&token.members) {
+    let mut members = token.peers().zip(&token.members).peekable();
+    while let Some((member, (_, address))) = members.next() {
+        let is_last = members.peek().is_none();
         let asked = async {
-            let channel = Channel::new(connector.dial(member).await?);
+            // Only the last member is worth waiting for the end of an outage.
+            let channel = Channel::new(match is_last {
+                true => connector.connect(&member).await?,
+                false => connector.dial(member).await?,
+            });
             let cx = Context::with_deadline(DEADLINE);
             ClusterAdminClient::new(channel)
                 .join(&cx, peer.clone())

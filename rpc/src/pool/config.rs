@@ -7,7 +7,7 @@ use crate::backoff::Backoff;
 /// Limits and timeouts of a [`Pool`](super::Pool).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolConfig {
-    /// Maximum duration of one attempt to connect. The connectors of iroh and gRPC have shorter limits of their own.
+    /// Maximum duration of one attempt to connect. The connectors of iroh and gRPC have limits of their own.
     pub connect_timeout: Duration,
     /// Delay between failed attempts to connect. Calls fail immediately during the delay.
     pub backoff: Backoff,

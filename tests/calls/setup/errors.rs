@@ -32,7 +32,7 @@ async fn unreachable_peers() {
         ),
         (
             at(silent.local_addr().unwrap()),
-            "the peer did not answer within 5 seconds; is it running, and is its address right?",
+            "the peer did not answer within 20 seconds; is it running, and is its address right?",
         ),
         (
             unknown.clone(),

@@ -35,6 +35,8 @@ pub const KEEP_ALIVE: Duration = Duration::from_millis(1100);
 /// Number of bytes that a peer may send on a stream ahead of the reader.
 ///
 /// Streams that are not read must not exhaust [`CONNECTION_WINDOW_BYTES`], because this would block all other streams of the connection.
+/// From 2 MiB on, a stream can also overflow the socket of a near peer, and iroh then closes the
+/// connection.
 pub const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 
 /// Window of a stream on a far connection, which fills 100 Mbit/s at a round trip of 300 ms.

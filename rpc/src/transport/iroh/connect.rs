@@ -1,23 +1,24 @@
 //! The client side: dials a peer by its key, address or ticket.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{fmt, net::SocketAddr, str::FromStr, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayUrl,
     endpoint::{ConnectError, ConnectOptions, VarInt},
 };
 use iroh_tickets::endpoint::EndpointTicket;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     config::{ALPN, FAR_ALPN},
     congestion::Distance,
-    error::explain_dial,
+    error::{explain_dial, is_violation},
     handle::EndpointHandle,
     link::IrohLink,
     network::NetworkConfig,
-    port::{is_local, is_own},
+    port::{is_local, is_own, is_refused},
+    relays::is_rejection,
 };
 use crate::{
     dispatch::Connect,
@@ -27,7 +28,13 @@ use crate::{
 };
 
 /// Default time for dialling a peer. It is extended if the connection to a relay takes long.
+///
+/// A pool dials for up to 20 seconds, so that its first call survives an outage. It gives up after this
+/// time if the relays reject it, or if the peer's port is closed and no relay works.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for which a pool dials a silent peer: `MIN_CONNECT_TIMEOUT` of gRPC's connection back-off.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Round trip from which a connection is far. The window of a near stream allows 400 Mbit/s here.
 const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
@@ -89,7 +96,11 @@ impl IrohConnector {
     /// # Errors
     /// Returns `UNAVAILABLE` with the reason if the peer cannot be reached.
     pub async fn dial(&self, peer: impl Into<IrohPeer>) -> Result<IrohConnection> {
-        let IrohPeer(address) = peer.into();
+        self.attempt(&peer.into().0, Duration::ZERO).await
+    }
+
+    /// Dials a peer, and waits for the end of an outage of up to this length.
+    async fn attempt(&self, address: &EndpointAddr, outage: Duration) -> Result<IrohConnection> {
         let unreachable = |why| {
             Status::unavailable(format!("cannot reach {}: {why}", address.id)).with_not_accepted()
         };
@@ -97,15 +108,26 @@ impl IrohConnector {
         if relays.is_empty() {
             relays.extend(self.network.iter().flat_map(|it| it.relays().to_vec()));
         }
-        // Boxed, because the task of a pooled connection would keep their memory.
-        let opened = Box::pin(self.open(&address, relays.is_empty() && !address.is_empty()));
+        let is_direct = relays.is_empty() && !address.is_empty();
+        // QUIC repeats a handshake at ever longer intervals. Further handshakes keep the gaps at two
+        // seconds. They are on the heap, because the task of a pooled connection would keep their memory.
+        let delays = (0..).map(|number| CONNECT_TIMEOUT * number);
+        let mut opened: FuturesUnordered<_> = delays
+            .take_while(|delay| delay.is_zero() || *delay < outage)
+            .map(async |delay| {
+                if !delay.is_zero() {
+                    sleep(delay).await;
+                }
+                Box::pin(self.open(address, is_direct)).await
+            })
+            .collect();
         tokio::select! {
             biased;
-            link = opened => match link {
+            Some(link) = opened.next() => match link {
                 Ok(link) => Ok(Connection::new(link, self.liveness)),
                 Err(error) => Err(unreachable(explain_dial(&error)).with_explained_source(error)),
             },
-            why = Box::pin(self.expired(&relays)) => Err(unreachable(why)),
+            why = Box::pin(self.expired(address, &relays, outage)) => Err(unreachable(why)),
         }
     }
 
@@ -119,26 +141,25 @@ impl IrohConnector {
         is_direct: bool,
     ) -> Result<IrohLink, ConnectError> {
         let link = |connection| IrohLink::dialled(connection, self.endpoint.clone(), is_direct);
-        let Some(network) = &self.network else {
-            return Ok(link(self.endpoint.connect(address.clone(), ALPN).await?));
-        };
-        if is_direct
-            && address
-                .ip_addrs()
-                .any(|it| is_local(it.ip()) || is_own(*it))
-        {
-            let near = self.endpoint.connect(address.clone(), ALPN).await?;
+        let is_private = |it: &SocketAddr| is_local(it.ip()) || is_own(*it);
+        let adapts = self.network.is_some();
+        if !adapts || is_direct && address.ip_addrs().any(is_private) {
             // On the same machine, a slow handshake only shows that the machine is busy.
-            let is_far = IrohLink::direct_path(&near)
-                .is_some_and(|(to, round_trip)| round_trip >= FAR_ROUND_TRIP && !is_own(to));
-            if !is_far {
-                return Ok(link(near));
+            let is_far = |(to, round_trip)| round_trip >= FAR_ROUND_TRIP && !is_own(to);
+            match self.endpoint.connect(address.clone(), ALPN).await {
+                Ok(near) if adapts && IrohLink::direct_path(&near).is_some_and(is_far) => {
+                    near.close(VarInt::from_u32(CloseCode::Done as u32), b"far");
+                }
+                // iroh resumes the TLS session of an earlier connection. If that connection was far,
+                // the smaller windows violate RFC 9000, section 7.4.1.
+                Err(error) if is_violation(&error) => {}
+                near => return near.map(link),
             }
-            near.close(VarInt::from_u32(CloseCode::Done as u32), b"far");
         }
-        let options = ConnectOptions::new()
-            .with_transport_config(network.transport(Distance::Far))
-            .with_additional_alpns(vec![FAR_ALPN.to_vec()]);
+        let mut options = ConnectOptions::new().with_additional_alpns(vec![FAR_ALPN.to_vec()]);
+        if let Some(network) = &self.network {
+            options = options.with_transport_config(network.transport(Distance::Far));
+        }
         let far = self
             .endpoint
             .connect_with_opts(address.clone(), ALPN, options);
@@ -147,49 +168,68 @@ impl IrohConnector {
 
     /// Resolves to the reason when the time for dialling has passed.
     ///
-    /// A connection to a relay takes several round trips, and iroh does not report its failure. If
-    /// the peer does not answer soon, this function therefore connects to the relays itself. That
-    /// shows their faults, and how much more time the peer needs.
-    async fn expired(&self, relays: &[RelayUrl]) -> String {
-        let (began, limit) = (Instant::now(), self.timeout.unwrap_or(CONNECT_TIMEOUT));
-        let mut until = began.checked_add(limit);
+    /// iroh reports neither a closed port nor a relay that fails. If the peer does not answer soon,
+    /// this function therefore checks both itself. Silence without a known cause may be an outage.
+    async fn expired(&self, peer: &EndpointAddr, relays: &[RelayUrl], outage: Duration) -> String {
+        let (began, mut limit) = (Instant::now(), self.timeout.unwrap_or(CONNECT_TIMEOUT));
+        let may_wait = self.timeout.is_none() && outage > limit;
+        sleep(limit / 4).await;
+        let ports = peer.ip_addrs().filter(|_| may_wait).take(MAX_CHECKS);
+        let left = self.timeout.map_or(Duration::MAX, |_| limit - limit / 4);
+        let (relays, ports) = tokio::join!(
+            timeout(left, self.check(relays)),
+            join_all(ports.copied().map(is_refused))
+        );
+        let relays = relays.unwrap_or_default();
+        let faults = || relays.iter().map(|(_, checked)| checked.as_ref().err());
+        let is_rejected = !relays.is_empty() && faults().all(|it| it.is_some_and(is_rejection));
+        let is_down =
+            !ports.is_empty() && !ports.contains(&false) && faults().all(|it| it.is_some());
+        let mut time = limit;
+        if may_wait && !is_rejected && !is_down {
+            // Ends before the default limit of a pool, whose message would not name the relays.
+            (limit, time) = (outage, outage - outage / 100);
+        }
         let mut problems = Vec::new();
-        if let Some(network) = self.network.as_ref().filter(|_| !relays.is_empty()) {
-            sleep(limit / 4).await;
-            let checks = relays.iter().take(MAX_CHECKED_RELAYS).map(async |relay| {
-                let began = Instant::now();
-                let checked = network.check_relay(&self.endpoint, relay).await;
-                checked.map(|()| Instant::now() + began.elapsed())
-            });
-            let left = self.timeout.map_or(Duration::MAX, |_| limit - limit / 4);
-            for checked in timeout(left, join_all(checks)).await.unwrap_or_default() {
-                match checked {
-                    Ok(needed) if self.timeout.is_none() => until = until.max(Some(needed)),
-                    Ok(_) => {}
-                    Err(status) => problems.push(status.message().to_owned()),
-                }
+        for (took, checked) in relays {
+            match checked {
+                // The handshake through a relay takes about as long as the connection to it.
+                Ok(()) if self.timeout.is_none() => time = time.max(CONNECT_TIMEOUT / 4 + took * 2),
+                Ok(()) => {}
+                Err(status) => problems.push(status.message().to_owned()),
             }
         }
-        match until {
-            Some(until) => sleep_until(until).await,
-            None => std::future::pending().await,
-        }
+        sleep(time.saturating_sub(began.elapsed())).await;
         if problems.is_empty() {
             return no_answer(limit);
         }
         problems.join("; ")
     }
+
+    /// Connects to the relays, and returns the duration and the result of each attempt.
+    async fn check(&self, relays: &[RelayUrl]) -> Vec<(Duration, Result<()>)> {
+        let Some(network) = &self.network else {
+            return Vec::new();
+        };
+        let began = Instant::now();
+        let checks = relays.iter().take(MAX_CHECKS).map(async |relay| {
+            let checked = network.check_relay(&self.endpoint, relay).await;
+            (began.elapsed(), checked)
+        });
+        join_all(checks).await
+    }
 }
 
-/// Maximum number of relays of one ticket that a slow attempt checks.
-const MAX_CHECKED_RELAYS: usize = 8;
+/// Maximum number of the relays, and of the addresses, in one ticket that a slow attempt checks.
+const MAX_CHECKS: usize = 8;
 
 impl Connect for IrohConnector {
     type Peer = IrohPeer;
     type Connection = IrohConnection;
 
     async fn connect(&self, peer: &IrohPeer) -> Result<IrohConnection> {
-        self.dial(peer.clone()).await
+        let outage = OUTAGE_TIMEOUT.min(self.liveness.timeout);
+        self.attempt(&peer.0, outage).await
     }
 
     async fn closed(connection: &IrohConnection) -> Status {

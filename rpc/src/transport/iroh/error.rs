@@ -26,6 +26,14 @@ pub(super) fn is_answer(error: &ConnectError) -> bool {
     )
 }
 
+/// Returns whether this side has ended the handshake because of a violation of QUIC.
+pub(super) fn is_violation(error: &ConnectError) -> bool {
+    matches!(
+        connection_error(error),
+        Some(ConnectionError::TransportError(it)) if it.code == TransportErrorCode::PROTOCOL_VIOLATION
+    )
+}
+
 const fn connection_error(error: &ConnectError) -> Option<&ConnectionError> {
     match error {
         ConnectError::Connection { source, .. }

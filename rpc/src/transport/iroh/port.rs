@@ -22,6 +22,11 @@ pub(super) async fn is_closed(address: SocketAddr) -> bool {
     matches!(answer, Err(error) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
+/// Returns whether the port is closed or has no route. An attempt to connect over TCP would then fail.
+pub(super) async fn is_refused(address: SocketAddr) -> bool {
+    probe(address).await.is_err()
+}
+
 async fn probe(address: SocketAddr) -> io::Result<()> {
     // The operating system reports errors from the network, such as "port unreachable", only on connected sockets.
     let socket = connected(address)?;

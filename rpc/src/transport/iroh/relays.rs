@@ -3,7 +3,7 @@
 //! iroh skips a relay that fails its probe without reporting the cause, so this module connects to
 //! the relay itself.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, error::Error as _, time::Duration};
 
 use futures_util::future::join_all;
 use iroh::{Endpoint, RelayUrl, SecretKey, Watcher as _, endpoint::RelayStatus};
@@ -60,9 +60,7 @@ impl NetworkConfig {
         }
         match self.connect_to(endpoint, relay).await {
             // A relay that admits a list of keys refuses the temporary key of the check.
-            Err(why) if !is_used() => Err(Status::unavailable(
-                OneLine(format!("the relay {relay} {why}")).to_string(),
-            )),
+            Err(status) if !is_used() => Err(status),
             _ => Ok(()),
         }
     }
@@ -130,11 +128,13 @@ impl NetworkConfig {
     }
 
     /// Connects with a temporary key, because a second connection with the key of the endpoint would
-    /// take over its packets. The error continues the words "the relay".
-    async fn connect_to(&self, endpoint: &Endpoint, relay: &RelayUrl) -> Result<(), String> {
+    /// take over its packets.
+    async fn connect_to(&self, endpoint: &Endpoint, relay: &RelayUrl) -> Result<()> {
+        let fault =
+            |why| Status::unavailable(OneLine(format!("the relay {relay} {why}")).to_string());
         let resolver = endpoint
             .dns_resolver()
-            .map_err(|why| format!("cannot be reached: {why}"))?;
+            .map_err(|why| fault(format!("cannot be reached: {why}")))?;
         let mut client = ClientBuilder::new(relay.clone(), SecretKey::generate(), resolver.clone())
             .tls_client_config(endpoint.tls_config().clone());
         let token = self
@@ -150,15 +150,28 @@ impl NetworkConfig {
         }
         match timeout(CHECK_TIMEOUT, client.connect()).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(explain(&error, proxy.as_ref(), token.is_some())),
-            Err(_) => Err(proxy.map_or_else(
+            Ok(Err(error)) => Err(fault(explain(&error, proxy.as_ref(), token.is_some()))
+                .with_explained_source(error)),
+            Err(_) => Err(fault(proxy.map_or_else(
                 || NO_ANSWER.to_owned(),
                 |proxy| format!("does not answer through {proxy}; check both"),
-            )),
+            ))),
         }
     }
 }
 
+/// Returns whether a check has failed although the relay or its proxy has answered. Waiting does not
+/// help then.
+pub(super) fn is_rejection(fault: &Status) -> bool {
+    match fault.source().and_then(|it| it.downcast_ref()) {
+        Some(ConnectError::Dial { source, .. }) => {
+            matches!(source, DialError::ProxyConnectInvalidStatus { .. })
+        }
+        other => other.is_some(),
+    }
+}
+
+/// Returns the words that follow "the relay".
 fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> String {
     match (error, proxy) {
         (ConnectError::Dial { source, .. }, Some(proxy)) => match source {

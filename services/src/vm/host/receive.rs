@@ -15,7 +15,7 @@ use crate::{
         },
         backend::Hypervisor,
         keeper::HostState,
-        migration::{Arrival, check_same_files, read_offer},
+        migration::{Arrival, SILENCE_TIMEOUT, check_same_files, read_offer},
         records::Record,
     },
 };
@@ -88,7 +88,7 @@ pub(crate) async fn receive<H: Hypervisor>(
     cx: &Context,
     mut parts: Streaming<ReceiveRequest>,
 ) -> Result<Streaming<ReceiveResponse>> {
-    let first = timeout(FIRST_PART, parts.next()).await;
+    let first = timeout(SILENCE_TIMEOUT, parts.next()).await;
     let first = first
         .map_err(|_| Status::deadline_exceeded("the caller did not offer a machine in time"))?;
     let Some(TransferPart::Offer(offer)) = first.transpose()?.map(|request| request.part) else {
@@ -210,8 +210,6 @@ pub(crate) fn sender(peer: &Peer) -> String {
     }
 }
 
-/// Time that the sending node has to send its offer.
-const FIRST_PART: Duration = Duration::from_secs(10);
 const ANSWERS_QUEUED: usize = 2;
 /// Interval at which the waiting caller is told that images are being fetched or files are being compared.
 const STILL_FETCHING: Duration = Duration::from_secs(10);
