@@ -3,8 +3,9 @@
 use std::{fs, pin::pin};
 
 use blixard_rpc::{
-    Channel, Code, Context, Memory, Pool, Result, Router, Streaming,
-    transport::iroh::{Endpoint, IrohConnector, IrohPeer, SecretKey},
+    Channel, Code, Context, Memory, Pool, Result, Router, Status, Streaming,
+    middleware::{Next, from_fn},
+    transport::iroh::{ALPN, Endpoint, IrohConnector, IrohPeer, IrohServer, SecretKey},
 };
 use blixard_services::{
     auth::{Access, Peers, Policy},
@@ -27,6 +28,7 @@ use iroh_blobs::{
     protocol::{ChunkRanges, ERR_PERMISSION, GetRequest, PushRequest},
     store::mem::MemStore,
 };
+use tokio::sync::watch;
 
 use super::node::{MIB, Node, content, finish, hex, in_time, provider, share, until};
 
@@ -304,6 +306,38 @@ async fn an_image_with_unknown_readers_is_not_passed_on() {
         .await
         .unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied, "{status}");
+}
+
+#[tokio::test]
+async fn the_readers_are_learnt_if_the_content_arrives_first() {
+    let (a, b, c) = (Node::new().await, Node::new().await, Node::new().await);
+    let hash = in_time(a.add_image("base", &content(39, MIB))).await;
+    let (answer, answers) = watch::channel(false);
+    let late = from_fn(move |request, next: Next| {
+        let answers = *answers.borrow();
+        async move {
+            if !answers {
+                return Err(Status::unavailable("later"));
+            }
+            next.run(request).await
+        }
+    });
+    let calls = IrohServer::new(Router::new().add(a.host.server()).layer(late));
+    let late = Protocols::builder(endpoint().await)
+        .accept(ALPN, calls)
+        .accept(image::ALPN, a.host.protocol())
+        .spawn();
+    let from = vec![provider(&late.endpoint().addr())];
+    let got = b
+        .images
+        .get("copy".into(), hash.clone(), ImageFormat::Raw, from);
+    let mut events = in_time(got).await.unwrap();
+    in_time(until(&mut events, MIB as u64)).await;
+    answer.send_replace(true);
+    in_time(finish(events)).await.unwrap();
+    in_time(c.get("copy", &hash, &[b.provider()]))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

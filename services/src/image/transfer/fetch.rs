@@ -60,6 +60,8 @@ pub(crate) struct Fetch {
     /// Task that fetches each piece.
     fetching: BTreeMap<usize, AbortHandle>,
     readers: Option<Vec<String>>,
+    /// Whether a provider has reported the readers, or is known not to report them.
+    has_report: bool,
     started_with: u64,
     size_bytes: u64,
     /// Number of received bytes when data last arrived.
@@ -91,6 +93,7 @@ impl Fetch {
             plan: None,
             fetching: BTreeMap::new(),
             readers: None,
+            has_report: false,
             started_with: 0,
             size_bytes: 0,
             gained: 0,
@@ -174,7 +177,7 @@ impl Fetch {
         self.plan = Some(plan);
         // Sync the store after the first data, so that a transfer can be resumed after a crash.
         let mut is_known = false;
-        while self.ask() {
+        while self.ask() || self.awaits_report() {
             self.step().await?;
             if !is_known && self.received() > 0 {
                 is_known = true;
@@ -190,6 +193,14 @@ impl Fetch {
         }
         self.say();
         Ok(())
+    }
+
+    /// Returns whether the transfer waits for the readers, which the content can overtake. Without
+    /// them, only this node may read the image. A provider that stays connected may never report.
+    fn awaits_report(&self) -> bool {
+        let mut connections = self.peers.values().filter_map(Peer::connection);
+        !self.has_report
+            && (self.waited < PATIENCE - STEP || connections.all(|it| it.close_reason().is_some()))
     }
 
     /// Requests pieces from all available providers. Returns whether any piece is missing.
@@ -353,6 +364,7 @@ impl Fetch {
         if peer.connection().is_none() {
             return Ok(());
         }
+        self.has_report |= matches!(located, Located::Unsupported);
         match located {
             Located::Here(mut response, responses) => {
                 let next = async move { (key, Event::Located(next_response(responses).await)) };
@@ -362,6 +374,7 @@ impl Fetch {
                 // A node that has only started to fetch the image does not know its readers yet. A list with readers
                 // replaces an empty list.
                 let is_known = response.size_bytes > 0;
+                self.has_report |= is_known;
                 peer.set_response(*response);
                 if let Some(plan) = &mut self.plan {
                     plan.update_provider(key, peer.has(plan.pieces()));
@@ -382,11 +395,11 @@ impl Fetch {
                 Ok(())
             }
             // The reported pieces are outdated.
-            Located::Silent if peer.fetches() => self.failed(
+            Located::Silent | Located::Unsupported if peer.fetches() => self.failed(
                 key,
                 Failed::Silent("it does not report its pieces any more".into()),
             ),
-            Located::Silent => {
+            Located::Silent | Located::Unsupported => {
                 if let Some(plan) = &mut self.plan
                     && !plan.knows(&key)
                 {

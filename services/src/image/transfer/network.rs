@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    io,
+    io, iter,
     net::{IpAddr, SocketAddr},
     ops::Range,
     pin::pin,
@@ -22,7 +22,10 @@ use blixard_rpc::{
 use futures_util::StreamExt as _;
 use iroh::{
     Endpoint, EndpointAddr,
-    endpoint::{ConnectOptions, Connection, QuicTransportConfig, VarInt},
+    endpoint::{
+        ConnectError, ConnectOptions, ConnectingError, Connection, ConnectionError,
+        QuicTransportConfig, TransportErrorCode, VarInt,
+    },
 };
 use iroh_blobs::{
     Hash,
@@ -55,8 +58,10 @@ pub(crate) struct Net {
 pub(crate) enum Located {
     /// The current information, and the stream with further information.
     Here(Box<LocateResponse>, Streaming<LocateResponse>),
-    /// The node does not offer the service or cannot be reached. Only a request for the content can show whether the
-    /// node has the image.
+    /// The node does not offer the service. Only a request for the content can show whether the node
+    /// has the image.
+    Unsupported,
+    /// The node has not answered, but may answer a later call.
     Silent,
     Refused(Status),
 }
@@ -157,11 +162,35 @@ pub(crate) async fn next_response(mut responses: Streaming<LocateResponse>) -> L
 
 impl From<Status> for Located {
     fn from(status: Status) -> Self {
+        tracing::debug!(%status, "a node has not reported on an image");
+        let refuses_calls =
+            iter::successors(status.source(), |&it| it.source()).any(is_unknown_protocol);
         match status.code() {
             Code::PermissionDenied | Code::NotFound => Self::Refused(status),
+            code if code == Code::Unimplemented || refuses_calls => Self::Unsupported,
+            // The metadata refers callers to gRPC.
+            Code::Unavailable if !status.metadata().is_empty() => Self::Unsupported,
             _ => Self::Silent,
         }
     }
+}
+
+/// Returns whether the peer does not serve calls at all, like a plain server of iroh-blobs.
+fn is_unknown_protocol(error: &(dyn Error + 'static)) -> bool {
+    /// RFC 7301, section 3.2.
+    const NO_APPLICATION_PROTOCOL: u8 = 120;
+    let Some(ConnectError::Connecting {
+        source:
+            ConnectingError::ConnectionError {
+                source: ConnectionError::ConnectionClosed(close),
+                ..
+            },
+        ..
+    }) = error.downcast_ref()
+    else {
+        return false;
+    };
+    close.error_code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL)
 }
 
 /// Fetches the missing parts of a byte range. Returns the duration.

@@ -169,7 +169,7 @@ impl Peer {
                     _ => Status::not_found("it does not have the image, or this part of it"),
                 };
                 self.failures = self.failures.saturating_add(1);
-                let pause = PAUSE * 2_u32.pow(self.failures.min(5) - 1);
+                let pause = PAUSE * 2_u32.pow(self.failures.min(3) - 1);
                 (PeerState::Paused(Instant::now() + pause), why)
             }
         };
@@ -202,6 +202,7 @@ impl Peer {
 
 /// Number of missing pieces after which a node is paused.
 const MAX_MISSES: u32 = 8;
-/// Time until a node that did not respond is contacted again. The time doubles with each failure.
+/// Time until a node that did not respond is contacted again. The time doubles up to two seconds,
+/// so that a transfer continues soon after an outage.
 const PAUSE: Duration = Duration::from_millis(500);
 const LONG_PAUSE: Duration = Duration::from_secs(4);
