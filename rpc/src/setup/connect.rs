@@ -69,9 +69,15 @@ pub trait ConnectClient: Sized {
 #[derive(Debug)]
 #[must_use = "nothing happens until this value is awaited"]
 pub struct Connecting<T = Channel> {
+    settings: Settings,
+    wrap: fn(Channel) -> T,
+}
+
+/// The part of [`Connecting`] that does not depend on the client.
+#[derive(Debug)]
+struct Settings {
     target: String,
     other: Option<String>,
-    wrap: fn(Channel) -> T,
     is_lazy: bool,
     pool: Option<PoolConfig>,
     #[cfg(feature = "iroh")]
@@ -105,11 +111,10 @@ pub(super) struct LocalServer {
 
 impl<T> Connecting<T> {
     fn new(target: &dyn fmt::Display, wrap: fn(Channel) -> T) -> Self {
-        Self {
+        let settings = Settings {
             target: trimmed(target),
             other: None,
             pool: None,
-            wrap,
             is_lazy: false,
             #[cfg(feature = "iroh")]
             identity: Identity::New,
@@ -127,12 +132,13 @@ impl<T> Connecting<T> {
             grpc: None,
             #[cfg(feature = "grpc-tls")]
             tls: None,
-        }
+        };
+        Self { settings, wrap }
     }
 
     /// Leaves the connection to the first call, so that a client can start before its server.
     pub fn lazy(mut self) -> Self {
-        self.is_lazy = true;
+        self.settings.is_lazy = true;
         self
     }
 
@@ -141,76 +147,84 @@ impl<T> Connecting<T> {
     /// The channel is a [`DualChannel`] that prefers the first target. It uses the second while the first is away, and follows services
     /// that the server moves. Connecting succeeds if one of the two answers.
     pub fn or(mut self, other: impl fmt::Display) -> Self {
-        self.other = Some(trimmed(&other));
+        self.settings.other = Some(trimmed(&other));
         self
     }
 
     /// Sets the limits, the retries and the back-off of the channel.
     pub fn pool(mut self, config: PoolConfig) -> Self {
-        self.pool = Some(config);
+        self.settings.pool = Some(config);
         self
     }
 
     /// Calls from an existing endpoint, which determines the key and the relays. The channel does not close the endpoint.
     #[cfg(feature = "iroh")]
     pub fn endpoint(mut self, endpoint: Endpoint) -> Self {
-        self.endpoint = Some(endpoint);
+        self.settings.endpoint = Some(endpoint);
         self
     }
 
     /// Sets when a silent server counts as lost on iroh.
     #[cfg(feature = "iroh")]
     pub fn liveness(mut self, liveness: LivenessConfig) -> Self {
-        self.liveness = Some(liveness);
+        self.settings.liveness = Some(liveness);
         self
     }
 
     /// Sets the keep-alive, the compression and the connect timeout of gRPC.
     #[cfg(feature = "grpc")]
     pub fn grpc(mut self, connector: GrpcConnector) -> Self {
-        self.grpc = Some(connector);
+        self.settings.grpc = Some(connector);
         self
     }
 
     /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](super::load_or_create_key).
     #[cfg(feature = "iroh")]
     pub fn key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
-        self.identity = Identity::File(path.into());
+        self.settings.identity = Identity::File(path.into());
         self
     }
 
     /// Sets the secret key. By default, a new key is generated.
     #[cfg(feature = "iroh")]
     pub fn key(mut self, key: SecretKey) -> Self {
-        self.identity = Identity::Key(Box::new(key));
+        self.settings.identity = Identity::Key(Box::new(key));
         self
     }
 
     /// Sets how the server is found. By default, the client uses relays and the lookup only if the target needs them.
     #[cfg(feature = "iroh")]
     pub fn reach(mut self, reach: Reach) -> Self {
-        self.reach = Some(reach);
+        self.settings.reach = Some(reach);
         self
     }
 
     /// Sets the certificates and the token for relays, and the congestion control.
     #[cfg(feature = "iroh")]
     pub fn network(mut self, network: NetworkConfig) -> Self {
-        self.network = Some(network);
+        self.settings.network = Some(network);
         self
     }
 
     /// Sets the trusted root certificates and the client certificate for an `https` target.
     #[cfg(feature = "grpc-tls")]
     pub fn tls(mut self, tls: ClientTls) -> Self {
-        self.tls = Some(tls);
+        self.settings.tls = Some(tls);
         self
     }
 
     #[cfg(feature = "iroh")]
     pub(super) fn through(mut self, server: Option<LocalServer>) -> Self {
-        self.server = server;
+        self.settings.server = server;
         self
+    }
+}
+
+impl Settings {
+    /// Neither generic nor `async`, because each crate that connects would then compile the clients
+    /// of both transports again.
+    fn connect(self) -> BoxFuture<'static, Result<Channel>> {
+        Box::pin(async move { self.channel().await })
     }
 
     async fn channel(&self) -> Result<Channel> {
@@ -391,7 +405,7 @@ impl<T: 'static> IntoFuture for Connecting<T> {
     type IntoFuture = BoxFuture<'static, Result<T>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.channel().await.map(self.wrap) })
+        Box::pin(async move { self.settings.connect().await.map(self.wrap) })
     }
 }
 

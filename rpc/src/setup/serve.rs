@@ -127,7 +127,16 @@ impl Serve {
     ///
     /// # Errors
     /// Fails if the key file cannot be used, if an address is malformed or in use, or if the settings leave a service without a transport.
-    pub async fn spawn(mut self) -> Result<Serving> {
+    pub async fn spawn(self) -> Result<Serving> {
+        self.start_boxed().await
+    }
+
+    /// Each crate that awaits an `async` function compiles its body again. The box prevents that.
+    fn start_boxed(self) -> BoxFuture<'static, Result<Serving>> {
+        Box::pin(self.start())
+    }
+
+    async fn start(mut self) -> Result<Serving> {
         if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
             self.router = self.router.partial_reflection();
         }
