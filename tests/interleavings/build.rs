@@ -6,12 +6,14 @@ use std::{env, error::Error, fs, path::Path};
 fn main() -> Result<(), Box<dyn Error>> {
     for source in [
         "rpc/src/call/recall.rs",
+        "rpc/src/link/client/reserve.rs",
         "rpc/src/link/lane/outbox.rs",
         "rpc/src/link/lane/shared_pump.rs",
         "rpc/src/observe/log_limiter.rs",
         "rpc/src/places.rs",
         "rpc/src/transport/grpc/client/handover.rs",
         "rpc/src/transport/grpc/http2/wake_filter.rs",
+        "rpc/src/transport/grpc/server/unsent.rs",
         "services/src/auth/changes.rs",
     ] {
         let source = Path::new("../..").join(source);

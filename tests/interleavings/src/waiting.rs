@@ -1,4 +1,4 @@
-//! Places, recalls, changes of the peers, and the log limiter.
+//! Places, recalls, unsent responses, changes of the peers, and the log limiter.
 
 use std::{future::poll_fn, sync::Arc, task::Poll};
 
@@ -21,6 +21,8 @@ checked!(changes);
 checked!(log_limiter);
 checked!(places);
 checked!(recall);
+checked!(reserve);
+checked!(unsent);
 
 #[test]
 fn every_call_gets_a_place_within_the_limit_although_others_give_up() {
@@ -102,5 +104,38 @@ fn concurrent_log_lines_share_their_limit() {
             }
         });
         assert_eq!(permitted.load(SeqCst), 2);
+    });
+}
+
+#[test]
+fn one_call_gets_the_last_place_of_the_reserve() {
+    check(|| {
+        let (reserve, entered) = (reserve::Reserve::default(), AtomicUsize::new(0));
+        (0..8).for_each(|_| reserve.stream_begins());
+        thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| entered.fetch_add(reserve.try_enter(16).into(), SeqCst));
+            }
+        });
+        assert_eq!(entered.load(SeqCst), 1);
+    });
+}
+
+#[test]
+fn a_call_learns_that_its_response_was_sent_or_discarded() {
+    check(|| {
+        let unsent = unsent::Unsent::default();
+        unsent.pass(30);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                unsent.advance(10);
+                unsent.end_chunk(0);
+                unsent.end_chunk(20);
+            });
+            scope.spawn(|| {
+                block_on(poll_fn(|cx| unsent.poll_sent(cx, 0)));
+                assert_eq!(unsent.sent_bytes(), 30);
+            });
+        });
     });
 }

@@ -6,21 +6,18 @@
 use std::{
     mem,
     pin::Pin,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     task::{Context, Poll},
 };
 
 use bytes::{Buf, Bytes};
-use futures_util::task::AtomicWaker;
 use http_body::{Body as HttpBody, Frame};
 use tokio::time::sleep;
 
 use super::{
     call::is_critical,
     connection::{ConnectionContext, ResponseBody},
+    unsent::Unsent,
 };
 use crate::{
     dispatch::Dispatch as _,
@@ -37,14 +34,7 @@ pub(crate) struct InFlight {
     connection: Arc<ConnectionContext>,
     /// `None` if the call was refused.
     place: Option<Place>,
-    /// Bytes that were passed on to be sent. This counter and `sent_bytes` wrap around.
-    passed_bytes: AtomicUsize,
-    /// Bytes that were written to the socket, or that were discarded.
-    sent_bytes: AtomicUsize,
-    /// Bytes that the body of the response holds in addition.
-    held_bytes: AtomicUsize,
-    /// Task that waits until the response was sent.
-    sender: AtomicWaker,
+    unsent: Unsent,
 }
 
 /// Place of a call among the calls of the server.
@@ -92,31 +82,14 @@ impl InFlight {
         let call = Self {
             connection: Arc::clone(connection),
             place,
-            passed_bytes: AtomicUsize::new(0),
-            sent_bytes: AtomicUsize::new(0),
-            held_bytes: AtomicUsize::new(0),
-            sender: AtomicWaker::new(),
+            unsent: Unsent::default(),
         };
         (Arc::new(call), refusal)
     }
 
-    /// Returns the number of bytes that the server holds for the response.
-    fn unsent_bytes(&self) -> usize {
-        let sent_bytes = self.sent_bytes.load(Relaxed);
-        let passed_bytes = self.passed_bytes.load(Relaxed);
-        passed_bytes.wrapping_sub(sent_bytes) + self.held_bytes.load(Relaxed)
-    }
-
     /// Completes when the response was sent, except for a small rest.
     pub(crate) fn poll_sent(&self, cx: &Context<'_>) -> Poll<()> {
-        if self.unsent_bytes() > UNWATCHED_BYTES {
-            self.sender.register(cx.waker());
-            // The response may have been sent before the task was registered.
-            if self.unsent_bytes() > UNWATCHED_BYTES {
-                return Poll::Pending;
-            }
-        }
-        Poll::Ready(())
+        self.unsent.poll_sent(cx, UNWATCHED_BYTES)
     }
 }
 
@@ -204,7 +177,7 @@ pub(crate) struct Chunk {
 
 impl Chunk {
     pub(crate) fn new(bytes: Bytes, call: &Arc<InFlight>) -> Self {
-        call.passed_bytes.fetch_add(bytes.len(), Relaxed);
+        call.unsent.pass(bytes.len());
         Self {
             bytes,
             call: Some(Arc::clone(call)),
@@ -224,7 +197,7 @@ impl Buf for Chunk {
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
         if let Some(call) = &self.call {
-            call.sent_bytes.fetch_add(count, Relaxed);
+            call.unsent.advance(count);
         }
     }
 }
@@ -232,10 +205,7 @@ impl Buf for Chunk {
 impl Drop for Chunk {
     fn drop(&mut self) {
         if let Some(call) = &self.call {
-            if !self.bytes.is_empty() {
-                call.sent_bytes.fetch_add(self.bytes.len(), Relaxed);
-            }
-            call.sender.wake();
+            call.unsent.end_chunk(self.bytes.len());
         }
     }
 }
@@ -263,7 +233,7 @@ impl Recorded {
     /// Drops the body, and with it the handler. The chunks that it has returned are still sent.
     pub(crate) fn end(&mut self) {
         self.body = None;
-        self.call.held_bytes.store(0, Relaxed);
+        self.call.unsent.hold(0);
     }
 }
 
@@ -280,7 +250,7 @@ impl HttpBody for Recorded {
             return Poll::Ready(None);
         };
         let polled = Pin::new(&mut *body).poll_frame(cx);
-        call.held_bytes.store(body.held_bytes(), Relaxed);
+        call.unsent.hold(body.held_bytes());
         polled.map_ok(|frame| frame.map_data(|bytes| Chunk::new(bytes, call)))
     }
 
@@ -297,16 +267,16 @@ impl HttpBody for Recorded {
 pub(crate) async fn unread_over_limit(call: Weak<InFlight>) -> usize {
     let mut watched = call.upgrade().map(|call| {
         let account = Arc::clone(&call.connection.accounts.unread_bytes);
-        (Charge::new(account), call.sent_bytes.load(Relaxed))
+        (Charge::new(account), call.unsent.sent_bytes())
     });
     while let Some((charge, sent_bytes)) = &mut watched {
         sleep(UNREAD_TIME).await;
         let Some(call) = call.upgrade() else {
             break;
         };
-        let before = mem::replace(sent_bytes, call.sent_bytes.load(Relaxed));
+        let before = mem::replace(sent_bytes, call.unsent.sent_bytes());
         let has_read = *sent_bytes != before;
-        let unread_bytes = if has_read { 0 } else { call.unsent_bytes() };
+        let unread_bytes = if has_read { 0 } else { call.unsent.bytes() };
         if let Err(Exceeded(limit)) = charge.set(unread_bytes) {
             return limit;
         }

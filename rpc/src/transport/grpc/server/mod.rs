@@ -17,6 +17,7 @@ mod state;
 mod tonic_service;
 mod tower;
 mod unary;
+mod unsent;
 #[cfg(feature = "grpc-web")]
 mod web;
 
