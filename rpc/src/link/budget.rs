@@ -40,6 +40,7 @@ const STREAMS_STEP: usize = 8;
 const LANES_FIRST: Duration = Duration::from_millis(10);
 
 /// Bytes of a large message that are written before other tasks run, while the connection also carries small calls.
+/// Shorter turns slow uploads down, and do not make the small calls faster.
 pub(super) const SHORT_TURN_BYTES: usize = 64 * 1024;
 
 /// Bytes of a large message that are written before other tasks run, on a connection without small calls. Shorter turns would cost a

@@ -1,6 +1,7 @@
 //! [`Calls`]: the calls that wait for their responses on one lane, indexed by request id.
 //!
 //! The table is a part of the lane's [`Outbox`], so that a caller takes one lock to add its call and to queue its frame.
+//! A `oneshot` channel for each call would need more atomic operations.
 //!
 //! # Cancellation and completion
 //!

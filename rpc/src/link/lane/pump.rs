@@ -24,6 +24,7 @@ use crate::{
 ///
 /// Within these bounds the number is about half of the frames that recently arrived together. The peer can then process one half of the
 /// responses while this side produces the other half, and neither half needs more packets than necessary.
+/// A fixed number, longer turns, or writing only when no task is ready give fewer calls.
 const FRAMES_PER_TURN: RangeInclusive<usize> = 32..=128;
 
 /// Size of a queue that is written even if more frames are expected: two packets.

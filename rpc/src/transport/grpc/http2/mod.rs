@@ -28,5 +28,6 @@ pub(super) use self::{
 };
 
 /// Maximum number of requests or responses that a connection creates before it writes them. The
-/// peer works on one write while this side creates the next.
+/// peer works on one write while this side creates the next. Larger writes give fewer calls with 64
+/// in flight, and a number that follows the load of the runtime gains nothing between processes.
 pub(super) const CALLS_PER_WRITE: usize = 20;
