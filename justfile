@@ -12,10 +12,10 @@ thorough:
     bash .ci/thorough
 
 # Runs all tests in the network lab, in about 20 minutes on an idle machine. `just network random` selects one, and `BLIXARD_SEED=..` repeats it.
-network *TESTS="clusters network_changes outages relays":
-    cargo test --workspace --no-run --test cli --test network
+network *TESTS="network::clusters network::network_changes network::outages network::relays":
+    cargo test --workspace --no-run --test cli --test iroh
     bash .ci/relay
-    cargo test --workspace --test network -- --include-ignored --test-threads 1 --show-output {{TESTS}}
+    cargo test --workspace --test iroh -- --include-ignored --test-threads 1 --show-output {{TESTS}}
 
 # Runs the checks that are too slow for CI, before a release. It takes hours, and needs root, `cargo-semver-checks` and a clean work tree.
 release-check: verify thorough network packages (semver "aaa05ce") (semver "70ceeb4") (upgrade "aaa05ce") (upgrade "70ceeb4") (raft "20" "aaa05ce") (raft "20" "70ceeb4") long-rounds mutants newest
@@ -25,9 +25,10 @@ release-check: verify thorough network packages (semver "aaa05ce") (semver "70ce
 
 # Runs the tests with kills, cancellations and restarts for many more rounds than CI does.
 long-rounds:
-    VM_KILLS=500 cargo test --workspace --test vm killed
-    CANCELLED_SECONDS=60 BLIXARD_CANCELLED_SECONDS=60 cargo test --workspace --test network --test grpc cancellations
-    PROXY_ROUNDS=10 cargo test --workspace --test proxies
+    VM_KILLS=500 cargo test --workspace --test services killed
+    CANCELLED_SECONDS=60 BLIXARD_CANCELLED_SECONDS=60 cargo test --workspace --test iroh --test grpc cancellations
+    SCHEDULE_SEEDS=5000 cargo test --workspace --test schedule
+    PROXY_ROUNDS=10 cargo test --workspace --test grpc proxies
 
 # Tests the last commit with the newest compatible dependencies, which new programs get. The gRPC transport relies on details of h2.
 newest:
@@ -83,14 +84,14 @@ raft ROUNDS="20" RELEASED="aaa05ce":
     test -d target/{{RELEASED}} || git clone -q --shared --no-checkout . target/{{RELEASED}}
     git -C target/{{RELEASED}} checkout -q {{RELEASED}}
     cargo build --locked --manifest-path target/{{RELEASED}}/Cargo.toml -p blixard-tests --bin raft_node
-    BLIXARD_RELEASED_RAFT=$PWD/target/{{RELEASED}}/target/debug/raft_node RAFT_ROUNDS={{ROUNDS}} cargo test -p blixard-tests --test raft -- --ignored --nocapture random_faults
+    BLIXARD_RELEASED_RAFT=$PWD/target/{{RELEASED}}/target/debug/raft_node RAFT_ROUNDS={{ROUNDS}} cargo test --workspace --test cluster -- --ignored --nocapture random_faults
 
 # Upgrades a cluster of released nodes and downgrades it again, under load. The first run builds the released node.
 upgrade RELEASED="aaa05ce":
     test -d target/{{RELEASED}} || git clone -q --shared --no-checkout . target/{{RELEASED}}
     git -C target/{{RELEASED}} checkout -q {{RELEASED}}
     cargo build --locked --manifest-path target/{{RELEASED}}/Cargo.toml -p blixard-node --bin node
-    BLIXARD_RELEASED=$PWD/target/{{RELEASED}}/target/debug/node cargo test -p blixard-tests --test whole upgraded -- --nocapture
+    BLIXARD_RELEASED=$PWD/target/{{RELEASED}}/target/debug/node cargo test --workspace --test cluster upgraded -- --nocapture
 
 # Applies known bugs of Raft transports, each of which a test must find. It patches the work tree. `just mutants any_stream_wins` applies one.
 mutants *NAMES:

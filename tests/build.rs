@@ -2,7 +2,7 @@
 //! them. Protoc is not needed.
 
 fn main() {
-    let folders = ["interop", "message", "../services/proto"];
+    let folders = ["grpc/interop", "calls/message", "../services/proto"];
     for folder in folders {
         println!("cargo:rerun-if-changed={folder}");
     }

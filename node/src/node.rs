@@ -21,7 +21,7 @@ use blixard_services::{
     image::{self, ImageConfig, ImageFormat, ImageHost, Images as _, Provider},
     node::{Components, Condition, Watched},
     status::{Connections, StatusReports},
-    vm::{DiskFormat, HostConfig, Qemu, QemuConfig, VmHost},
+    vm::{Accelerator, DiskFormat, HostConfig, Qemu, QemuConfig, VmHost},
 };
 use iroh_metrics::Registry;
 use tokio::{
@@ -552,6 +552,11 @@ async fn open_machines(
     images: Option<(ImageHost, Vec<Provider>)>,
 ) -> Result<VmHost<Qemu>, Status> {
     let mut qemu = QemuConfig::new(data);
+    // The test of a KVM that does not work keeps a processor busy for 15 seconds.
+    if std::env::var_os("BLIXARD_NO_KVM").is_some_and(|it| !it.is_empty()) {
+        tracing::warn!("machines are emulated, which is slow, because BLIXARD_NO_KVM is set");
+        qemu.accelerator = Accelerator::Tcg;
+    }
     qemu.binary.clone_from(&settings.binary);
     qemu.images.clone_from(&settings.images);
     if let Some((images, from)) = images {

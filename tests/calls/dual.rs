@@ -98,7 +98,7 @@ struct ServerProcess {
 
 impl ServerProcess {
     fn serve(port: u16, key: &SecretKey) -> (Self, IrohPeer) {
-        let key = key.to_bytes().map(|byte| format!("{byte:02x}")).concat();
+        let key = hex::encode(key.to_bytes());
         let mut child = Command::new(env!("CARGO_BIN_EXE_peer"))
             .args(["serve", &port.to_string(), &key, &CALLERS.to_string()])
             .stdin(Stdio::piped())

@@ -5,8 +5,10 @@
 
 mod chain;
 mod dual;
+mod floors;
 mod health;
 mod injected;
+mod message;
 mod migration;
 mod misled;
 mod setup;

@@ -6,7 +6,9 @@
 mod config_file;
 mod connections;
 mod failures;
+mod interop;
 mod overload;
 mod protocol;
+mod proxies;
 mod roles;
 mod support;

@@ -324,7 +324,7 @@ struct ServerProcess(Child);
 impl ServerProcess {
     fn server() -> (Self, IrohPeer) {
         let key = SecretKey::generate().to_bytes();
-        let key = key.map(|byte| format!("{byte:02x}")).concat();
+        let key = hex::encode(key);
         let child = Command::new(env!("CARGO_BIN_EXE_peer"))
             .args(["serve", "0", &key])
             .stdout(Stdio::piped())

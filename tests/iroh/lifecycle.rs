@@ -195,7 +195,9 @@ async fn an_answer_survives_a_drain_while_its_caller_does_not_run() {
     soon(server.shutdown(Duration::from_secs(60))).await;
     soon(connection.closed()).await;
     // Longer than the client waits for unread answers at the end of a connection.
+    tokio::time::pause();
     tokio::time::sleep(Duration::from_secs(3)).await;
+    tokio::time::resume();
     assert_eq!(soon(parked).await.unwrap().len(), 10);
 }
 

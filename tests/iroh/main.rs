@@ -4,8 +4,11 @@
 
 mod beside;
 mod bottleneck;
+mod distance;
 mod faults;
+mod hostile;
 mod lifecycle;
+mod network;
 mod pool;
 mod process;
 mod shapes;

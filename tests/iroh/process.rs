@@ -39,7 +39,7 @@ impl PeerProcess {
 
     /// Starts a server with this key on this loopback port. With port 0, the system chooses the port.
     fn server(port: u16, key: &SecretKey) -> (Self, IrohPeer) {
-        let key = key.to_bytes().map(|byte| format!("{byte:02x}")).concat();
+        let key = hex::encode(key.to_bytes());
         let mut other = Self::run(&["serve", &port.to_string(), &key]);
         let mut ticket = String::new();
         let mut output = BufReader::new(other.0.stdout.take().unwrap());

@@ -171,7 +171,7 @@ impl Node {
 fn write(folder: &Folder, peers: &BTreeMap<String, [u8; 32]>) -> PathBuf {
     let mut text = String::new();
     for (name, key) in peers {
-        let key = key.map(|byte| format!("{byte:02x}")).concat();
+        let key = hex::encode(key);
         let role = name.split('.').next().unwrap();
         text += &format!("[peers.\"{name}\"]\nkey = \"{key}\"\nroles = [\"{role}\"]\n");
     }

@@ -1,4 +1,4 @@
-//! The services of a node: access, images, health and status. The folder `vm` tests machines.
+//! The services of a node: access, images, health, status and machines.
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
@@ -6,3 +6,4 @@ mod access;
 mod image;
 mod node;
 mod status;
+mod vm;

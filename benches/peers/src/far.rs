@@ -1,4 +1,5 @@
 //! One upload at 100 Mbit/s over links with distance and loss, and small calls beside it on the same connection.
+//! Over iroh, Raft heartbeats also share the link.
 //!
 //! Client and server are processes at two sites of the lab. The client is behind NAT. The bottleneck queues packets for one round trip.
 
@@ -17,7 +18,9 @@ use tokio::{
 };
 
 use crate::{
-    Outcome, data, link,
+    Outcome, data,
+    heartbeats::{self, Leader},
+    link,
     net::Net,
     stack::{Client, Stack as _},
     stacks::{BenchClient, Tonic, router},
@@ -30,7 +33,11 @@ pub(crate) fn run(args: &[&str]) -> Outcome<()> {
         ["serve", stack, address] => Runtime::new()?.block_on(server(stack, address.parse()?)),
         ["call", stack, target, seconds] => {
             let time = Duration::from_secs(seconds.parse()?);
-            Runtime::new()?.block_on(client(stack, target, time))
+            println!(
+                "{:?}",
+                Runtime::new()?.block_on(client(stack, target, time))?
+            );
+            Ok(())
         }
         _ => compare(args),
     }
@@ -71,17 +78,22 @@ fn compare(args: &[&str]) -> Outcome<()> {
             }
         }
         for (stack, samples) in stacks.iter().zip(samples) {
-            let [rate, p50, p99] = [0, 1, 2].map(|at| median(samples.iter().map(|it| it[at])));
-            println!(
+            let of = |at: usize| median(samples.iter().map(|it| it[at]));
+            let [rate, p50, p99] = [0, 1, 2].map(of);
+            print!(
                 "{name:<10} {stack:<18} {rate:>6.2} MiB/s; small calls: p50 {p50:>6.0} ms, p99 {p99:>6.0} ms"
             );
+            if stack.starts_with("ours-") {
+                print!("; heartbeats: p99 {:>6.0} ms", of(3));
+            }
+            println!();
         }
     }
     Ok(())
 }
 
-/// Returns MiB/s, and two quantiles of the small calls in milliseconds.
-fn sample(stack: &str, link: Link, seconds: u64) -> Outcome<[f64; 3]> {
+/// Returns MiB/s, two quantiles of the small calls and one of any heartbeats, in milliseconds.
+fn sample(stack: &str, link: Link, seconds: u64) -> Outcome<Vec<f64>> {
     let (client, server) = (Site::new(Nat::Cone, link), Site::public());
     if let Some(tcp) = stack.strip_prefix("tonic-") {
         let tcp = tcp.trim_end_matches(WIDE);
@@ -109,7 +121,13 @@ fn sample(stack: &str, link: Link, seconds: u64) -> Outcome<[f64; 3]> {
 async fn server(stack: &str, address: Ipv4Addr) -> Outcome<()> {
     if let Some(congestion) = stack.strip_prefix("ours-") {
         let network = NetworkConfig::new().congestion(congestion.parse()?);
-        let serving = serve(router()).network(network).spawn().await?;
+        let endpoint = network.endpoint().bind().await?;
+        let (router, _follower) = heartbeats::follow(router(), endpoint.clone())?;
+        let serving = serve(router)
+            .endpoint(endpoint)
+            .network(network)
+            .spawn()
+            .await?;
         println!("{}", serving.ticket());
         return pending().await;
     }
@@ -122,19 +140,20 @@ async fn server(stack: &str, address: Ipv4Addr) -> Outcome<()> {
     pending().await
 }
 
-async fn client(stack: &str, target: &str, time: Duration) -> Outcome<()> {
+async fn client(stack: &str, target: &str, time: Duration) -> Outcome<Vec<f64>> {
     let Some(congestion) = stack.strip_prefix("ours-") else {
         return measure(Tonic::<true>::to(target)?.connect().await?, time).await;
     };
     let network = NetworkConfig::new().congestion(congestion.parse()?);
-    measure(
-        BenchClient::new(connect(target).network(network).await?),
-        time,
-    )
-    .await
+    let client = BenchClient::new(connect(target).network(network.clone()).await?);
+    let leader = Leader::connect(target, network).await?;
+    let (mut figures, beats) =
+        tokio::try_join!(measure(client, time), leader.measure(SMALL_EVERY, time))?;
+    figures.push(quantile(&beats, 0.99));
+    Ok(figures)
 }
 
-async fn measure(client: impl Client, time: Duration) -> Outcome<()> {
+async fn measure(client: impl Client, time: Duration) -> Outcome<Vec<f64>> {
     client.echo(data::item()).await?;
     let small = async {
         let (began, mut every, mut calls) = (Instant::now(), interval(SMALL_EVERY), JoinSet::new());
@@ -158,11 +177,7 @@ async fn measure(client: impl Client, time: Duration) -> Outcome<()> {
     };
     let (bytes, times) = tokio::try_join!(client.pour(time), small)?;
     let rate = bytes as f64 / f64::from(1 << 20) / time.as_secs_f64();
-    println!(
-        "{:?}",
-        [rate, quantile(&times, 0.5), quantile(&times, 0.99)]
-    );
-    Ok(())
+    Ok(vec![rate, quantile(&times, 0.5), quantile(&times, 0.99)])
 }
 
 const ROUND_TRIPS: [u64; 3] = [20, 100, 300];

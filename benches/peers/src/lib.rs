@@ -10,6 +10,7 @@ mod compare;
 mod data;
 mod far;
 mod growth;
+mod heartbeats;
 mod link;
 mod net;
 mod one;

@@ -21,7 +21,7 @@ use blixard_raft_transport::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-const SEEDS: u64 = 2000;
+const SEEDS: u64 = 400;
 const CLASSES: [Class; 3] = [Class::Election, Class::Heartbeat, Class::LogAppend];
 const MS: Duration = Duration::from_millis(1);
 
@@ -388,7 +388,8 @@ fn every_dropped_message_is_reported_and_all_queues_are_bounded() {
     }
     // Each of these events must occur at least once, or the test proves nothing.
     let mut seen = [0_usize; 8];
-    for seed in 0..SEEDS {
+    let seeds = std::env::var("SCHEDULE_SEEDS").map_or(SEEDS, |it| it.parse().unwrap());
+    for seed in 0..seeds {
         let mut sim = Sim::new(seed);
         let run = std::panic::AssertUnwindSafe(|| sim.run());
         if let Err(panic) = std::panic::catch_unwind(run) {

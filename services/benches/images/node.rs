@@ -152,12 +152,7 @@ async fn get(
         }
         Kind::Ours(images) => {
             let providers = from.iter().map(|it| Provider {
-                key: it
-                    .id
-                    .as_bytes()
-                    .iter()
-                    .map(|it| format!("{it:02x}"))
-                    .collect(),
+                key: it.id.to_string(),
                 addresses: it.ip_addrs().map(ToString::to_string).collect(),
                 relay: String::new(),
             });

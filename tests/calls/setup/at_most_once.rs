@@ -142,7 +142,8 @@ async fn no_combination_of_layers_relays_and_faults_repeats_a_handler() {
 #[tokio::test]
 async fn a_refusal_is_valid_for_one_hop() {
     let refusing = start(Router::new().fallback(away())).await;
-    for way in Way::ALL {
+    // Most of the time passes in the back-off of the pools.
+    let check = async |way: Way| {
         let channel = way.to(&refusing).await;
         let relay = start(Router::new().fallback(Relay::new(channel.clone()))).await;
         let relayed = way.to(&relay).await;
@@ -156,7 +157,8 @@ async fn a_refusal_is_valid_for_one_hop() {
                 "{way:?} {id}"
             );
         }
-    }
+    };
+    futures_util::future::join_all(Way::ALL.map(check)).await;
 }
 
 #[tokio::test]

@@ -142,7 +142,7 @@ fn check_complete(files: Vec<FileDescriptorProto>) {
 /// The descriptors of reflection itself match the checked-in files and gRPC's own schema. `UPDATE=1` writes the files.
 #[test]
 fn the_schema_of_reflection_matches_grpc() {
-    let package = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../rpc"));
+    let package = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../rpc"));
     let theirs = [
         tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
         tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,

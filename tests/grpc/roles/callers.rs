@@ -46,8 +46,7 @@ impl Node {
         let (operator, node) = (authority.sign("operator"), authority.sign("node"));
         let mut peers = String::new();
         let mut add = |name: &str, role: &str, signed: &Signed| {
-            let key = signed.public_key().map(|byte| format!("{byte:02x}"));
-            let key = key.concat();
+            let key = hex::encode(signed.public_key());
             writeln!(peers, "[peers.{name}]\nkey = '{key}'\nroles = ['{role}']").unwrap();
         };
         for (at, viewer) in viewers.iter().enumerate() {

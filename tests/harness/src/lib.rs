@@ -4,6 +4,7 @@ pub mod folder;
 pub mod lab;
 pub mod ledger;
 pub mod net;
+pub mod process;
 pub mod secrets;
 pub mod seed;
 pub mod talk;

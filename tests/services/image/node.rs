@@ -207,11 +207,7 @@ impl Process {
 
     /// Starts the node through a program that executes the command in its last arguments.
     pub(crate) fn begin_with(mut program: Command, folder: &Folder, key: &SecretKey) -> Self {
-        let key: String = key
-            .to_bytes()
-            .iter()
-            .map(|it| format!("{it:02x}"))
-            .collect();
+        let key = hex(&key.to_bytes());
         let mut child = program
             .arg(env!("CARGO_BIN_EXE_peer"))
             .arg("images")
@@ -265,7 +261,7 @@ impl Drop for Process {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|it| format!("{it:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Awaits `future` for at most two minutes, because large transfers take long on a busy machine. Time in which this

@@ -13,7 +13,7 @@ pub use self::{
     host::{Host, Process, run},
     site::{Nat, Site},
 };
-use crate::{folder::Folder, tools};
+use crate::{folder::Folder, process::repeat, tools};
 
 /// Empty folder at the beginning of the `PATH` in a lab.
 pub const PROGRAMS: &str = "/run/programs";
@@ -30,18 +30,8 @@ pub fn enter() -> bool {
     if open() {
         return true;
     }
-    let thread = std::thread::current();
-    let test = thread.name().expect("a test's thread has its name");
     match again() {
-        Ok(mut command) => {
-            let arguments = ["--exact", test, "--include-ignored", "--nocapture"];
-            let folder = Folder::new("lab");
-            command.args(arguments).current_dir(folder.path());
-            let output = command.output().expect("unshare runs");
-            let text = String::from_utf8_lossy(&output.stdout);
-            println!("{text}{}", String::from_utf8_lossy(&output.stderr));
-            assert!(text.contains(" 1 passed;"), "{test} failed in its lab");
-        }
+        Ok(mut command) => repeat(command.current_dir(Folder::new("lab").path())),
         Err(error) => tools::skip(&error.to_string()),
     }
     false
