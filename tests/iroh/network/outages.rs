@@ -140,11 +140,18 @@ fn calls_continue_soon_after_half_a_minute() {
             (Nat::Symmetric, true),
         ];
         let pauses = each_fault(&servers, Duration::from_secs(30));
-        for (name, pause) in pauses {
+        for (name, pause) in &pauses {
             println!("{name}: paused for {pause:?}");
+        }
+        for (name, pause) in pauses {
             // iroh waits for up to 32 seconds before it tries a relay again that has refused it.
             let allowed = if name.starts_with("RelayDown") {
                 65
+            } else if name.contains("relay: true")
+                && (name.contains("CutOff") || name.contains("OneWay"))
+            {
+                // iroh has abandoned the direct path, and backs off between attempts to reach the relay.
+                37
             } else {
                 33
             };
@@ -266,5 +273,21 @@ fn a_first_call_waits_for_an_outage_but_not_for_a_closed_port() {
                 .attempt(&format!("blixard list {}", pair.ticket));
             assert!(text.contains("within 5 seconds"), "{text}");
         });
+    });
+}
+
+#[test]
+#[ignore = "takes minutes; `just network` runs it"]
+fn calls_survive_an_outage_without_their_relay() {
+    in_lab(&["iroh-relay"], || {
+        let mut pair = Pair::new(Nat::None, true);
+        let (client, ticket) = (pair.client.clone(), pair.ticket.clone());
+        let longest = survive(&client, &ticket, Duration::from_secs(26), |calls| {
+            sleep(Duration::from_secs(3));
+            pair.relay = None;
+            // Longer than iroh keeps a silent direct path.
+            pair.apply(Fault::ClientCutOff, Duration::from_secs(20), calls);
+        });
+        println!("longest pause: {longest:?}");
     });
 }

@@ -28,7 +28,8 @@ use crate::{
 pub struct LivenessConfig {
     /// Interval of the pings while calls wait for the server.
     pub interval: Duration,
-    /// Time without any packet from the server after which the connection is closed.
+    /// Time without any packet from the server after which the connection is closed. A server that
+    /// acknowledges packets has ten times as long to answer a ping.
     ///
     /// Over iroh, a connection without calls may be silent for at least `transport::iroh::IDLE_TIMEOUT`.
     pub timeout: Duration,

@@ -16,7 +16,7 @@ use crate::{
         lane::Wake,
         limits::MAX_LANES,
         ping::{KEEP_ALIVE_ID, ping_id, put_ping},
-        silence::{self, MAX_SILENCE},
+        silence,
     },
     method::Priority,
     status::Status,
@@ -170,7 +170,7 @@ pub(super) async fn ping_once<L: Link>(lanes: &Lanes<L>) -> Result<Duration, Sta
 /// Sends a Ping and waits for the Pong. Returns the time waited if the server has failed.
 ///
 /// A server that acknowledges packets is alive: it may be overloaded, or the connection may be so full that the Pong is delayed. Such a
-/// server has [`MAX_TIMEOUTS`] times a configured timeout, and so has any server after a change of this side's network. The Ping
+/// server has [`MAX_TIMEOUTS`] times the timeout, and so has any server after a change of this side's network. The Ping
 /// is sent again at intervals, because the server needs a packet to acknowledge and because the lane may have been replaced.
 async fn wait_for_pong<L: Link>(
     lanes: &Lanes<L>,
@@ -179,10 +179,9 @@ async fn wait_for_pong<L: Link>(
 ) -> Option<Duration> {
     let state = &lanes.state;
     let max_silence = state.liveness.config.timeout;
-    let limit = match max_silence {
-        MAX_SILENCE => MAX_SILENCE,
-        configured => configured.saturating_mul(MAX_TIMEOUTS),
-    };
+    // After an outage, noq can hold back the data that it sent on an abandoned path for several times
+    // the length of the outage, while another path already works.
+    let limit = max_silence.saturating_mul(MAX_TIMEOUTS);
     let (mut waited, mut silent) = (Duration::ZERO, Duration::ZERO);
     while waited < limit && silent < max_silence {
         let max_wait = RESEND_AFTER.min(max_silence - silent);

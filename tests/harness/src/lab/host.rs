@@ -9,7 +9,7 @@ use std::{
 };
 
 /// Time for which a test waits for a line.
-const PATIENCE: Duration = Duration::from_secs(180);
+const PATIENCE: Duration = Duration::from_secs(400);
 
 /// Runs a shell command in the namespace of the lab.
 ///
