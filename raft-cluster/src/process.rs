@@ -127,9 +127,10 @@ impl Processes {
     }
 
     async fn signal(&self, id: u64, signal: &str) -> io::Result<()> {
-        let process = self.id(id)?.to_string();
-        let status = Command::new("kill")
-            .args([format!("-{signal}"), process])
+        let process = self.id(id)?;
+        // Minimal systems have `kill` only in their shell.
+        let status = Command::new("sh")
+            .args(["-c", &format!("kill -{signal} {process}")])
             .status()
             .await?;
         if status.success() {

@@ -87,6 +87,9 @@ async fn two_messages_of_one_name_affect_only_their_services() {
         }
     }
 
+    if !blixard_harness::tools::installed("curl") {
+        return;
+    }
     let server = GrpcServer::new(router)
         .connect_protocol()
         .bind("127.0.0.1:0")

@@ -337,9 +337,9 @@ impl ServerProcess {
     }
 
     fn freeze(&self) {
-        let id = self.0.id().to_string();
-        let froze = Command::new("kill").args(["-STOP", &id]).status();
-        assert!(froze.unwrap().success());
+        use rustix::process::{Pid, Signal, kill_process};
+
+        kill_process(Pid::from_child(&self.0), Signal::STOP).unwrap();
     }
 }
 

@@ -26,7 +26,6 @@ use blixard_raft_cluster::{
     api::NodeClient, client::Client, layout::Layout, process::Processes, show::elected,
 };
 use blixard_tests::{folder::Folder, tools::root};
-use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -125,21 +124,6 @@ impl Cluster {
             }
         };
         patiently(read).await;
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        // The nodes are killed with their processes, but their guests would survive.
-        let folder = self.folder.path().as_os_str().as_encoded_bytes();
-        for entry in fs::read_dir("/proc").unwrap().flatten() {
-            let words = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            let pid = entry.file_name().to_str().and_then(|it| it.parse().ok());
-            let ours = words.windows(folder.len()).any(|it| it == folder);
-            if let Some(pid) = pid.and_then(Pid::from_raw).filter(|_| ours) {
-                let _ = kill_process(pid, Signal::KILL);
-            }
-        }
     }
 }
 

@@ -34,10 +34,30 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
+        #[cfg(unix)]
+        end_guests(&self.0);
         if std::thread::panicking() {
             println!("the files are in {}", self.0.display());
         } else {
             let _ = fs::remove_dir_all(&self.0);
+        }
+    }
+}
+
+/// Kills the QEMU processes that use files in the folder. They survive a node that a test has killed.
+#[cfg(unix)]
+fn end_guests(folder: &Path) {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let folder = format!("{}/", folder.display());
+    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        let words = fs::read_to_string(entry.path().join("cmdline")).unwrap_or_default();
+        let pid = entry.file_name().to_str().and_then(|it| it.parse().ok());
+        if let Some(pid) = pid.and_then(Pid::from_raw)
+            && words.contains("qemu-system")
+            && words.contains(&folder)
+        {
+            let _ = kill_process(pid, Signal::KILL);
         }
     }
 }

@@ -234,6 +234,14 @@ pub(crate) mod status {
             Self(message)
         }
 
+        pub(crate) fn message(&self) -> &str {
+            self.0
+        }
+
+        pub(crate) fn was_accepted(&self) -> bool {
+            false
+        }
+
         pub(crate) fn with_not_accepted(self) -> Self {
             self
         }
