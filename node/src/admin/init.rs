@@ -462,7 +462,7 @@ fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
         }
     }
     println!(
-        "then, once:\n  {program} begin {folder}/admin\nand at any time:\n  {program} status {folder}/admin\nKeep {folder}/admin in a safe place: it contains the keys of the administrator and of the authority."
+        "then, once:\n  {program} begin {folder}/admin\nand at any time:\n  {program} status {folder}/admin\nKeep {folder}/admin in a safe place: it contains the keys of the administrator and of the authority. The folders of the nodes also contain the key of the authority."
     );
 }
 
