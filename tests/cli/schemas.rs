@@ -87,7 +87,7 @@ async fn two_messages_of_one_name_affect_only_their_services() {
         }
     }
 
-    if !blixard_harness::tools::installed("curl") {
+    if !tools::installed("curl") {
         return;
     }
     let server = GrpcServer::new(router)

@@ -126,7 +126,7 @@ async fn problem(
     let connector = IrohConnector::new(endpoint.clone()).connect_timeout(2 * limit);
     match timeout(limit, connector.dial(EndpointAddr::from_parts(id, [path.clone()]))).await {
         Ok(dialled) => dialled.err().filter(|status| !is_other_protocol(status)).map(|status| reason(&status).to_owned()),
-        Err(_) if path.is_relay() => Some("the relay works, but the peer is not connected to it; start the server".to_owned()),
+        Err(_) if path.is_relay() => Some("the relay works, but the peer is not connected to it, or is paused; start the server".to_owned()),
         Err(_) => Some("no answer; the server is down, behind NAT or in another network, or a firewall drops UDP to this port".to_owned()),
     }
 }
