@@ -27,7 +27,7 @@ impl Disk {
 
     /// Reduces the size of the disk to the space that is in use.
     fn fill(&self) {
-        loop {
+        for _ in 0..1000 {
             let found = rustix::fs::statvfs(&self.0).unwrap();
             let used = (found.f_blocks - found.f_bfree) * found.f_frsize;
             // Fails if the node has written to the disk since.
@@ -35,11 +35,16 @@ impl Disk {
                 return;
             }
         }
+        panic!("the disk cannot shrink");
     }
 
     fn resize(&self, size: &str) -> bool {
         let size = format!("remount,size={size}");
-        let resized = tool("mount").args(["-o", &size]).arg(&self.0).output();
+        // The current options name the owner outside of the namespace, which only root can pass again.
+        let resized = tool("mount")
+            .args(["--options-mode", "ignore", "-o", &size])
+            .arg(&self.0)
+            .output();
         resized.unwrap().status.success()
     }
 }
