@@ -12,9 +12,11 @@ thorough:
     bash .ci/thorough
 
 # Runs all tests in the network lab, in about 20 minutes on an idle machine. `just network random` selects one, and `BLIXARD_SEED=..` repeats it.
-network *TESTS="network::clusters network::network_changes network::outages network::relays":
+network *TESTS="network::clusters network::fleet network::network_changes network::outages network::relays":
     cargo test --workspace --no-run --test cli --test iroh
+    cargo build --workspace --example fleet
     bash .ci/relay
+    cargo install iroh-dns-server --version 1.4.1 --locked --debug --root target/ci-tools/dns
     cargo test --workspace --test iroh -- --include-ignored --test-threads 1 --show-output {{TESTS}}
 
 # Runs the checks that are too slow for CI, before a release. It takes hours, and needs root, `cargo-semver-checks` and a clean work tree.

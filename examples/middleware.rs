@@ -18,6 +18,7 @@ use blixard_rpc::{
     method::{MethodDescriptor, ServiceDescriptor},
     middleware::{Authorize, Caller, Limit, Measure, Retry},
     observe::Metrics,
+    peers::ChannelState,
     serve,
 };
 
@@ -70,6 +71,10 @@ impl<D: Dispatch> Dispatch for Saying<D> {
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
         self.0.resolve(path)
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.0.channel_state()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -71,6 +71,14 @@ fn errors() {
 }
 
 #[test]
+fn fleet() {
+    check(
+        "fleet",
+        &["hub: agents [\"ash\", \"birch\", \"cedar\"], 3 answers"],
+    );
+}
+
+#[test]
 fn protocol() {
     check(
         "protocol",

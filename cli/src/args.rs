@@ -7,7 +7,8 @@ use clap_complete::Shell;
 
 use crate::{
     commands::{
-        Bench, Call, Describe, Doctor, Expose, Health, Key, List, Ping, Proxy, Target, Ticket,
+        Bench, Call, Describe, Discover, Doctor, Expose, Health, Key, List, Ping, Proxy, Target,
+        Ticket,
     },
     error::{Error, Result},
     output::Output,
@@ -72,6 +73,7 @@ pub(crate) enum Command {
     Health(Health),
     Ping(Ping),
     Doctor(Doctor),
+    Discover(Discover),
     Bench(Bench),
     Proxy(Proxy),
     Expose(Expose),
@@ -113,6 +115,7 @@ impl Command {
             Self::Health(command) => command.run(output).await,
             Self::Ping(command) => command.run(output).await,
             Self::Doctor(command) => command.run(output).await,
+            Self::Discover(command) => command.run(output).await,
             Self::Bench(command) => command.run(output).await,
             Self::Proxy(command) => command.run(output).await,
             Self::Expose(command) => command.run(output).await,

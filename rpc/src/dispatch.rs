@@ -9,10 +9,15 @@ use std::{
     future::{Future, ready},
     pin::Pin,
     sync::Arc,
+    time::Duration,
 };
+
+use futures_util::stream;
 
 use crate::{
     call::{Codec, Deliveries, Peer, Request, Response, Standing},
+    connectivity::ChannelState,
+    events::Events,
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -70,6 +75,12 @@ pub trait Dispatch: Send + Sync + 'static {
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(ready(Ok(())))
     }
+
+    /// Returns the state of the connections below this dispatch, for [`Channel::state`]. Client
+    /// middleware forwards this method.
+    fn channel_state(&self) -> ChannelState {
+        ChannelState::Unknown
+    }
 }
 
 impl<D: Dispatch> Dispatch for Arc<D> {
@@ -91,6 +102,10 @@ impl<D: Dispatch> Dispatch for Arc<D> {
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         (**self).close_channel()
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        (**self).channel_state()
     }
 }
 
@@ -152,6 +167,19 @@ pub trait Connect: Send + Sync + 'static {
         let _ = peer;
         None
     }
+
+    /// Returns whether the peer makes calls on the connections too. A pool then keeps them open,
+    /// and replaces them without waiting for a call.
+    fn stays_connected(&self) -> bool {
+        false
+    }
+
+    /// Returns whether calls should prefer other addresses, although the connection is not closed.
+    #[doc(hidden)]
+    fn is_silent(connection: &Self::Connection) -> bool {
+        let _ = connection;
+        false
+    }
 }
 
 /// Source of a status of [`Connect::closed`]: the peer is silent, but may return. New calls wait for
@@ -209,6 +237,41 @@ impl Channel {
         self.flush().await.and(closed)
     }
 
+    /// Returns whether the channel is connected, and on which path.
+    #[must_use]
+    pub fn state(&self) -> ChannelState {
+        if self.deliveries.is_closed() {
+            return ChannelState::Closed;
+        }
+        self.inner.state_erased()
+    }
+
+    /// Returns the current [state](Self::state), and then its changes until the channel is closed or
+    /// dropped.
+    ///
+    /// The state is sampled ten times per second, so brief states can be missing. A reconnect is
+    /// always visible, because it changes the time in [`ChannelState::Connected`].
+    pub fn states(&self) -> Events<ChannelState> {
+        let parts = (Arc::downgrade(&self.inner), Arc::clone(&self.deliveries));
+        let current = move || {
+            let (inner, deliveries) = (parts.0.upgrade()?, Arc::clone(&parts.1));
+            Some(Self { inner, deliveries }.state())
+        };
+        Events::new(stream::unfold(
+            (current, None),
+            |(current, last)| async move {
+                while last != Some(ChannelState::Closed) {
+                    let state = current()?;
+                    if last.as_ref() != Some(&state) {
+                        return Some((state.clone(), (current, Some(state))));
+                    }
+                    tokio::time::sleep(STATE_INTERVAL).await;
+                }
+                None
+            },
+        ))
+    }
+
     /// Calls [`Dispatch::dispatch_owned`] on the erased dispatch.
     pub(crate) fn owned(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
         match self.deliveries.admit(&request) {
@@ -245,6 +308,10 @@ impl Dispatch for Channel {
         self.inner.resolve_erased(path)
     }
 
+    fn channel_state(&self) -> ChannelState {
+        self.state()
+    }
+
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             self.deliveries.close().await;
@@ -259,6 +326,8 @@ impl fmt::Debug for Channel {
     }
 }
 
+const STATE_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A boxed future that can move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -268,6 +337,7 @@ trait Erased: Send + Sync {
     fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec;
     fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor>;
     fn close_erased(&self) -> BoxFuture<'_, Result<()>>;
+    fn state_erased(&self) -> ChannelState;
 }
 
 impl<D: Dispatch> Erased for D {
@@ -289,5 +359,9 @@ impl<D: Dispatch> Erased for D {
 
     fn close_erased(&self) -> BoxFuture<'_, Result<()>> {
         self.close_channel()
+    }
+
+    fn state_erased(&self) -> ChannelState {
+        self.channel_state()
     }
 }

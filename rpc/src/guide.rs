@@ -8,11 +8,13 @@
 //! | 4. [streams] | streams in both directions, and backpressure |
 //! | 5. [errors] | statuses, typed errors, deadlines and retries |
 //! | 6. [middleware] | authorization, limits, metrics and traces |
-//! | 7. [grpc] | gRPC, TLS and browsers |
-//! | 8. [other languages](languages) | clients and servers in Python and Node, over iroh |
-//! | 9. [testing] | tests without a network, and mocks |
-//! | 10. [upgrading] | changes of a service while old peers are running |
-//! | 11. [migrating] | tables for users of tonic, tarpc and irpc |
+//! | 7. [peers] | calls from a server to its clients, connection events, and logins |
+//! | 8. [groups] | calls to one or all of several servers, and discovery |
+//! | 9. [grpc] | gRPC, TLS and browsers |
+//! | 10. [other languages](languages) | clients and servers in Python and Node, over iroh |
+//! | 11. [testing] | tests without a network, and mocks |
+//! | 12. [upgrading] | changes of a service while old peers are running |
+//! | 13. [migrating] | tables for users of tonic, tarpc and irpc |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 
@@ -33,6 +35,12 @@ pub mod errors {}
 
 #[doc = include_str!("../docs/guide/middleware.md")]
 pub mod middleware {}
+
+#[doc = include_str!("../docs/guide/peers.md")]
+pub mod peers {}
+
+#[doc = include_str!("../docs/guide/groups.md")]
+pub mod groups {}
 
 #[doc = include_str!("../docs/guide/grpc.md")]
 pub mod grpc {}

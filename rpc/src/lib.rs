@@ -53,6 +53,8 @@
 //! | [`client`] | [`CallOptions`]: deadline, metadata and priority of a call |
 //! | [`server`] | the [`Router`] and the servers of single services |
 //! | [`setup`] | `serve` and [`connect`]: servers and clients in one expression |
+//! | [`peers`] | connected peers, their state, and calls to them |
+//! | `discovery` | servers on the local network |
 //! | [`transport`] | in memory, iroh and gRPC |
 //! | [`pool`] | [`Pool`]: reuses connections to peers, reconnects and retries |
 //! | [`middleware`] | layers for deadlines, limits, retries, authorization, tracing and metrics |
@@ -74,6 +76,7 @@
 //! | `grpc-compression` | gzip and zstd for gRPC messages |
 //! | `grpc-web` | gRPC-Web, for calls from browsers |
 //! | `grpc-connect` | the Connect protocol, for calls with JSON from curl and browsers |
+//! | `mdns` | announces and finds servers on the local network |
 //! | `chrono`, `jiff` | times of these crates in messages |
 //! | `config` | configuration of a [`runner`] from a TOML file and environment variables |
 //! | `json` | `Json<T>`, which sends any serde type |
@@ -107,6 +110,8 @@ pub mod call;
 pub mod client;
 pub mod code;
 pub mod codec;
+#[cfg(feature = "mdns")]
+pub mod discovery;
 pub mod dispatch;
 #[cfg(any(doc, doctest))]
 pub mod guide;
@@ -117,6 +122,7 @@ pub mod metadata;
 pub mod method;
 pub mod middleware;
 pub mod observe;
+pub mod peers;
 pub mod pool;
 #[cfg_attr(doc, doc(hidden))]
 pub mod proto;
@@ -134,6 +140,8 @@ pub mod transport;
 pub mod wire;
 
 mod block_on;
+mod connectivity;
+mod events;
 mod explain;
 #[cfg(any(feature = "iroh", all(feature = "config", feature = "grpc-tls")))]
 mod key_file;
@@ -178,7 +186,7 @@ pub use server::Router;
 pub use setup::Reach;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use setup::serve;
-pub use setup::{ConnectClient, connect};
+pub use setup::{ConnectClient, Group, connect};
 pub use status::{Result, Status};
 pub use transport::Memory;
 #[cfg(feature = "iroh")]

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{code::Code, metadata::Metadata};
+use crate::{code::Code, connectivity::ChannelState, metadata::Metadata};
 
 /// The result of a call. The error type is [`Status`] by default.
 pub type Result<T, E = Status> = std::result::Result<T, E>;
@@ -236,6 +236,11 @@ impl Status {
     pub(crate) fn with_accepted(mut self) -> Self {
         self.0.accepted = Accepted::Maybe;
         self
+    }
+
+    /// Returns the state of a channel that has failed for this reason.
+    pub(crate) fn to_state(&self) -> ChannelState {
+        ChannelState::Failed(OneLine(self.message()).to_string())
     }
 
     /// Removes a refusal that belongs to another call.

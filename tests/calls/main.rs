@@ -11,5 +11,6 @@ mod injected;
 mod message;
 mod migration;
 mod misled;
+mod peers;
 mod setup;
 mod transports;

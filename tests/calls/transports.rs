@@ -14,6 +14,7 @@ use blixard_rpc::{
         DEFAULT_MAX_CALLS, MAX_CALL_QUEUE_BYTES, MAX_INBOUND_BYTES, MAX_LANE_QUEUE_BYTES,
         MAX_LANES_PER_CONNECTION, MAX_OUTBOUND_BYTES,
     },
+    peers::ConnectedPeers,
     runner::{DualChannel, Prefer},
     testing::conformance::{Connected, Queued, Queues},
     transport::{
@@ -34,6 +35,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 blixard_rpc::conformance!(memory, memory(Codec::Postcard));
 blixard_rpc::conformance!(memory_protobuf, memory(Codec::Protobuf));
 blixard_rpc::conformance!(iroh, iroh);
+blixard_rpc::conformance!(iroh_reverse, iroh_reverse);
+blixard_rpc::conformance!(memory_reverse, memory_reverse);
 blixard_rpc::conformance!(grpc, grpc);
 blixard_rpc::conformance!(grpc_secured, grpc_secured);
 blixard_rpc::conformance!(grpc_by_tonic, grpc_by_tonic);
@@ -82,6 +85,35 @@ async fn iroh(router: Router) -> Connected {
             server_peak_bytes: Box::new(move || server_side.peak_queued_bytes()),
         }),
         keep: Box::new(server),
+    }
+}
+
+/// The server calls a client that offers the router.
+async fn iroh_reverse(router: Router) -> Connected {
+    let peers = ConnectedPeers::new();
+    let (hub, endpoint) = (serve(Router::new().peers(&peers)).await, endpoint().await);
+    let channel = peers.channel(endpoint.id());
+    let agent = blixard_rpc::connect(hub.peer().ticket()).endpoint(endpoint);
+    let agent = agent.offer(router).await.expect("the hub answers");
+    Connected {
+        channel,
+        codec: Codec::Postcard,
+        client: hub.endpoint().id().into(),
+        ahead_bytes: STREAM_WINDOW_BYTES as usize + MAX_CALL_QUEUE_BYTES,
+        queued: Queued::Unknown("a channel does not report the queues of its connection"),
+        keep: Box::new((hub, agent)),
+    }
+}
+
+async fn memory_reverse(router: Router) -> Connected {
+    let peers = ConnectedPeers::new();
+    let agent = Memory::new(Router::new())
+        .offer(router)
+        .join(&peers, Peer::Key([1; 32]));
+    Connected {
+        channel: peers.sessions()[0].channel(),
+        keep: Box::new(agent),
+        ..memory(Codec::Postcard)(Router::new()).await
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     Counter, Outcome,
     all::{self, Plan},
     compare::{self, Candidate},
-    far, growth, link,
+    far, fleet, growth, link,
     one::{Entry, STACKS, one},
     pipe, plot, relay,
     report::Report,
@@ -27,6 +27,8 @@ peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
 peers far [--only LINK] [--list] [--stacks STACK,..] [--seconds N] [--rounds N]
     measures one upload at 100 Mbit/s, and small calls beside it, on links with distance and loss
+peers fleet [--only reverse|group|agents] [--agents N]
+    measures reverse calls, a group that loses a member, and a hub with 1,000 and 10,000 agents
 peers growth
     measures how the costs of nested messages and of routers grow
 peers table FILE
@@ -52,6 +54,9 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             .ok_or(USAGE)?(),
         // Internal command, which `relay` runs.
         "pipe" => pipe::run(&args.collect::<Vec<_>>()),
+        "fleet" => fleet::run(&args.map(str::to_owned).collect::<Vec<_>>()),
+        // Internal command, which `fleet` runs.
+        "fleet-role" => fleet::play(&args.collect::<Vec<_>>()),
         "compare" => comparison(args),
         "growth" => growth::run(),
         "relay" => relay::run(&plan(args)?),

@@ -9,6 +9,7 @@ mod command;
 mod compare;
 mod data;
 mod far;
+mod fleet;
 mod growth;
 mod heartbeats;
 mod link;

@@ -3,6 +3,7 @@
 mod bench;
 mod call;
 mod describe;
+mod discover;
 mod doctor;
 mod expose;
 mod health;
@@ -14,6 +15,7 @@ mod target;
 mod ticket;
 
 pub(crate) use self::{
-    bench::Bench, call::Call, describe::Describe, doctor::Doctor, expose::Expose, health::Health,
-    key::Key, list::List, ping::Ping, proxy::Proxy, target::Target, ticket::Ticket,
+    bench::Bench, call::Call, describe::Describe, discover::Discover, doctor::Doctor,
+    expose::Expose, health::Health, key::Key, list::List, ping::Ping, proxy::Proxy, target::Target,
+    ticket::Ticket,
 };

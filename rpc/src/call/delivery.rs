@@ -63,6 +63,10 @@ impl Deliveries {
         Ok(())
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
     /// Waits for the calls that have begun so far.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ mod resend;
 mod response;
 mod shutdown;
 mod standing;
+mod wait;
 
 pub use crate::codec::Codec;
 pub use certificate::Certificate;
@@ -48,7 +49,7 @@ pub use replay::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
 pub use request::{Method, Request};
 pub(crate) use resend::{Policy, send};
 pub use response::Response;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-pub(crate) use shutdown::GRACE;
-pub(crate) use shutdown::Shutdown;
+pub(crate) use shutdown::{GRACE, Shutdown};
 pub use standing::Standing;
+pub use tokio::sync::mpsc::error::TrySendError;
+pub(crate) use wait::Wait;

@@ -56,3 +56,16 @@ impl fmt::Display for Peer {
         }
     }
 }
+
+impl From<&Self> for Peer {
+    fn from(peer: &Self) -> Self {
+        peer.clone()
+    }
+}
+
+#[cfg(feature = "iroh")]
+impl From<iroh::EndpointId> for Peer {
+    fn from(key: iroh::EndpointId) -> Self {
+        Self::Key(*key.as_bytes())
+    }
+}

@@ -4,7 +4,7 @@ use std::{any::Any, fmt, sync::Arc};
 
 use tokio::time::Instant;
 
-use super::{Body, Compression, Executions, Extensions, Peer, Recall};
+use super::{Body, Compression, Executions, Extensions, Peer, Recall, Wait};
 use crate::{
     codec::Codec,
     metadata::Metadata,
@@ -70,6 +70,9 @@ pub struct Request {
     pub(crate) recall: Option<Arc<Recall>>,
     /// Whether `deadline` comes from the method because the caller sent none.
     pub(crate) has_own_deadline: bool,
+    /// Whether a handler makes this call.
+    pub(crate) is_nested: bool,
+    pub(crate) wait: Wait,
     /// Compression of the individual messages, on transports that compress.
     pub(crate) compression: Option<Arc<Compression>>,
     /// Values that middleware passes to the handler.
@@ -108,6 +111,8 @@ impl Request {
             body,
             recall: None,
             has_own_deadline: false,
+            is_nested: false,
+            wait: Wait::No,
             compression: None,
             extensions: Extensions::new(),
             executions: Executions::UNWATCHED,
@@ -126,6 +131,8 @@ impl Request {
             body,
             recall: self.recall.clone(),
             has_own_deadline: self.has_own_deadline,
+            is_nested: self.is_nested,
+            wait: self.wait,
             compression: self.compression.clone(),
             extensions: self.extensions.clone(),
             executions: self.executions.clone(),

@@ -15,7 +15,7 @@ use std::{
 
 use tokio::time::sleep;
 
-use super::{Request, Response, kept::Kept, unless_recalled};
+use super::{Request, Response, Wait, kept::Kept, unless_recalled};
 use crate::{
     retry::{Pushback, is_in_time},
     status::{Result, Status},
@@ -62,6 +62,7 @@ async fn resend(
     let head = kept.head();
     let (method, deadline, recall) = (head.method.clone(), head.deadline, head.recall.clone());
     let is_idempotent = method.descriptor().is_some_and(|it| it.idempotent);
+    let waits = head.wait == Wait::Above;
     let mut was_accepted = false;
     loop {
         status = status.of_this_call();
@@ -70,9 +71,15 @@ async fn resend(
             (None, _) | (_, Some(Pushback::Never)) => break,
             (_, Some(Pushback::After(delay))) | (Some(delay), None) => delay,
         };
+        // A call that waits for its server ends at its deadline, as it would in a pool.
+        let needed = if waits && !was_accepted {
+            Duration::ZERO
+        } else {
+            delay
+        };
         if (was_accepted && !is_idempotent)
             || status.is_wrong_codec()
-            || !is_in_time(deadline, delay)
+            || !is_in_time(deadline, needed)
         {
             break;
         }
@@ -102,7 +109,10 @@ async fn resend(
             Err(status) => status,
         };
     }
-    let status = policy.give_up(status);
+    let mut status = policy.give_up(status);
+    if waits && !status.was_accepted() && !is_in_time(deadline, Duration::ZERO) {
+        status = Status::deadline_exceeded(status.message()).with_not_accepted();
+    }
     // A refusal says nothing about the earlier attempts.
     Err(if was_accepted {
         status.with_accepted()

@@ -5,7 +5,6 @@ use std::future::pending;
 use tokio::{sync::watch, time::Instant};
 
 /// Default time in which calls in flight can complete when their server shuts down.
-#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) const GRACE: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Extension of the requests of a server. Contains `None` while the server runs, and then the end of

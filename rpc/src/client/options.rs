@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::{
-    call::{Compression, Context, Response, check_metadata},
+    call::{Compression, Context, Response, Wait, check_metadata},
     metadata::{InvalidMetadata, Metadata},
     method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
     observe::names::{TRACEPARENT, TRACESTATE},
@@ -53,6 +53,7 @@ pub struct CallOptions {
     priority: Option<Priority>,
     max_message_bytes: Option<usize>,
     compress: Option<bool>,
+    pub(super) wait: Wait,
     capture: Option<ResponseMetadata>,
     parent: Option<Context>,
     /// The earliest deadline of all parent calls. It limits `deadline`.
@@ -73,6 +74,17 @@ impl CallOptions {
     #[must_use]
     pub const fn deadline(mut self, after: Duration) -> Self {
         self.deadline = Some(after);
+        self
+    }
+
+    /// Lets calls wait while their server cannot be reached, instead of failing with `UNAVAILABLE`.
+    /// They wait until their deadline, and without a deadline for ever.
+    ///
+    /// This applies to all call shapes and to methods that are not idempotent, because nothing was
+    /// sent yet. Errors that waiting cannot cure, such as a malformed address, are returned at once.
+    #[must_use]
+    pub const fn wait_for_server(mut self) -> Self {
+        self.wait = Wait::Yes;
         self
     }
 
@@ -140,6 +152,7 @@ impl CallOptions {
             priority: other.priority.or(self.priority),
             max_message_bytes: other.max_message_bytes.or(self.max_message_bytes),
             compress: other.compress.or(self.compress),
+            wait: other.wait.max(self.wait),
             capture: other.capture.or(self.capture),
             parent: other.parent.or(self.parent),
             latest: earliest(self.latest, other.latest),
@@ -213,6 +226,11 @@ impl CallOptions {
 
     pub(super) const fn parent(&self) -> Option<&Context> {
         self.parent.as_ref()
+    }
+
+    /// Returns whether the options come from a handler. A background context has no path.
+    pub(super) fn is_nested(&self) -> bool {
+        self.parent().is_some_and(|it| !it.path().is_empty())
     }
 
     pub(super) const fn captured(&self) -> Option<&ResponseMetadata> {

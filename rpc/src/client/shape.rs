@@ -14,7 +14,7 @@ use super::{
 use crate::{
     call::{
         Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
-        Response, Side, Streaming,
+        Response, Side, Streaming, Wait,
     },
     dispatch::Dispatch,
     metadata::Metadata,
@@ -398,6 +398,8 @@ impl Outgoing<'_> {
             deadline: self.deadline,
             priority: options.map_or(method.priority, |options| options.priority_of(method)),
             compression: options.and_then(CallOptions::compression),
+            is_nested: options.is_some_and(CallOptions::is_nested),
+            wait: options.map_or(Wait::No, |options| options.wait),
             ..Request::new(method, codec, body)
         }
     }

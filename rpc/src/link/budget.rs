@@ -3,6 +3,7 @@
 //! The budget also decides which stream writes next when the streams of a connection compete for its window.
 
 use std::{
+    collections::HashMap,
     fmt,
     future::poll_fn,
     mem,
@@ -26,7 +27,7 @@ use super::{
 };
 use crate::{
     observe::LogLimiter,
-    quota::{Charge, Exceeded},
+    quota::{Account, Charge, Exceeded},
     status::Status,
 };
 
@@ -64,7 +65,8 @@ struct Inner {
     window_streams: AtomicUsize,
     make_room: Box<dyn Fn(usize) + Send + Sync>,
     /// Share of the peer in the limits of the whole server. `None` for clients.
-    accounts: Option<Accounts>,
+    inbound_account: Option<Arc<Account>>,
+    unread_account: Option<Arc<Account>>,
     queued_bytes: AtomicUsize,
     peak_bytes: AtomicUsize,
     /// Number of lanes with frames that they cannot write.
@@ -83,17 +85,21 @@ impl Budget {
     ///
     /// The client continues to write `max_stalled` stalled large messages without a share of the budget. A message also stalls if the path
     /// is slow. More of them would then fill the connection's window with their beginnings, and no message could be completed.
+    ///
+    /// If this side also serves the peer, incomplete responses count towards the peer's `accounts`.
     pub(super) fn new(
         max_stalled: usize,
+        accounts: Option<&Accounts>,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
-        Self::with(max_stalled, None, make_room)
+        let inbound = accounts.map(|it| Arc::clone(&it.inbound));
+        Self::with(max_stalled, inbound, None, make_room)
     }
 
     /// Creates the budget of a client without a connection.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(super) fn detached() -> Self {
-        Self::new(super::io::SPARE_STREAMS, |_| {})
+        Self::new(super::io::SPARE_STREAMS, None, |_| {})
     }
 
     /// Creates the budget of a server's connection. Its responses may be unread as far as the limits of the server allow.
@@ -101,12 +107,14 @@ impl Budget {
         accounts: Option<Accounts>,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
-        Self::with(Semaphore::MAX_PERMITS, accounts, make_room)
+        let (inbound, unread) = accounts.map(|it| (it.inbound, it.unread)).unzip();
+        Self::with(Semaphore::MAX_PERMITS, inbound, unread, make_room)
     }
 
     fn with(
         max_stalled: usize,
-        accounts: Option<Accounts>,
+        inbound_account: Option<Arc<Account>>,
+        unread_account: Option<Arc<Account>>,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
         Self(Arc::new(Inner {
@@ -116,7 +124,8 @@ impl Budget {
             streams: AtomicUsize::new(0),
             window_streams: AtomicUsize::new(0),
             make_room: Box::new(make_room),
-            accounts,
+            inbound_account,
+            unread_account,
             queued_bytes: AtomicUsize::new(0),
             peak_bytes: AtomicUsize::new(0),
             blocked_lanes: AtomicUsize::new(0),
@@ -168,13 +177,12 @@ impl Budget {
 
     /// Returns an empty charge for the bytes of a large message that arrives, if the server limits their total.
     pub(super) fn inbound_charge(&self) -> Option<Charge> {
-        let accounts = self.0.accounts.as_ref()?;
-        Some(Charge::new(Arc::clone(&accounts.inbound)))
+        self.0.inbound_account.clone().map(Charge::new)
     }
 
     /// Returns whether the server limits the total of unread responses.
     pub(super) fn limits_unread(&self) -> bool {
-        self.0.accounts.is_some()
+        self.0.unread_account.is_some()
     }
 
     /// Charges the bytes of a response that the peer does not read.
@@ -183,10 +191,10 @@ impl Budget {
     /// All unread responses of the server together would exceed their limit. This is logged.
     pub(super) fn charge_unread(&self, bytes: usize) -> Result<Option<Charge>, Exceeded> {
         static REFUSED: LogLimiter = LogLimiter::new();
-        let Some(accounts) = &self.0.accounts else {
+        let Some(account) = &self.0.unread_account else {
             return Ok(None);
         };
-        let mut charge = Charge::new(Arc::clone(&accounts.unread));
+        let mut charge = Charge::new(Arc::clone(account));
         if let Err(Exceeded(limit)) = charge.set(bytes) {
             if let Some(left_out) = REFUSED.permit() {
                 tracing::warn!(
@@ -367,7 +375,8 @@ impl Drop for BlockedLane {
 /// Peak memory use of a server's connections.
 #[derive(Debug, Default)]
 pub struct Peaks {
-    open: Mutex<Vec<Budget>>,
+    /// By the address of the budget.
+    open: Mutex<HashMap<usize, Budget>>,
     ended: AtomicUsize,
 }
 
@@ -379,16 +388,19 @@ impl Peaks {
     pub fn most_bytes(&self) -> usize {
         let open = self.open();
         let ended = self.ended.load(Ordering::Relaxed);
-        open.iter().map(Budget::peak_bytes).fold(ended, usize::max)
+        open.values()
+            .map(Budget::peak_bytes)
+            .fold(ended, usize::max)
     }
 
     /// Adds an open connection. When the guard is dropped, the connection is removed and its peak is kept.
     pub(super) fn watch(&self, budget: &Budget) -> Watched<'_> {
-        self.open().push(budget.clone());
+        self.open()
+            .insert(Arc::as_ptr(&budget.0).addr(), budget.clone());
         Watched(self, budget.clone())
     }
 
-    fn open(&self) -> MutexGuard<'_, Vec<Budget>> {
+    fn open(&self) -> MutexGuard<'_, HashMap<usize, Budget>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -401,7 +413,7 @@ impl Drop for Watched<'_> {
     fn drop(&mut self) {
         let Self(peaks, budget) = self;
         let mut open = peaks.open();
-        open.retain(|other| !Arc::ptr_eq(&other.0, &budget.0));
+        open.remove(&Arc::as_ptr(&budget.0).addr());
         peaks
             .ended
             .fetch_max(budget.peak_bytes(), Ordering::Relaxed);

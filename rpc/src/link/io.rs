@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{call::Peer, status::OneLine};
+use crate::{call::Peer, connectivity::NetworkPath, status::OneLine};
 
 /// An open connection that carries many streams. Clones are handles to the same connection.
 pub trait Link: Clone + Send + Sync + 'static {
@@ -53,6 +53,11 @@ pub trait Link: Clone + Send + Sync + 'static {
 
     /// Returns the identity of the peer.
     fn peer(&self) -> Peer;
+
+    /// Returns the current route of the packets.
+    fn network_path(&self) -> NetworkPath {
+        NetworkPath::Other
+    }
 
     /// Returns the packet counters of the connection.
     fn packets(&self) -> Packets;

@@ -17,7 +17,8 @@
 //! | `budget` `services` `silence` | memory of a connection; services in the hello; detection of silent peers |
 //! | `stream/` | frames on one stream |
 //! | `ping` `lane/` | Ping and Pong frames; send queue and pump of a lane |
-//! | `client/` `server/` | the two sides of a connection |
+//! | `server/` | the side that serves calls |
+//! | `client/` | the side that makes calls |
 //!
 //! A small call takes this way: `client/call` queues the request in the `outbox` of a lane, and the `pump` writes it. The server's `pump`
 //! passes the request to `server/lane`, which polls the handler and queues the response. The client's `pump` passes the response to
@@ -51,6 +52,8 @@ pub use limits::{
     MAX_LANES_PER_CONNECTION, MAX_OUTBOUND_BYTES, MAX_UNREAD_STREAMS,
 };
 pub use server::{CallCount, Limits, serve};
+#[cfg(feature = "iroh")]
+pub(crate) use server::{Direction, serve_in};
 pub use services::Services;
 #[cfg(feature = "iroh")]
 pub(crate) use silence::MAX_SILENCE;

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::stream::put_frame;
+use super::{services::Services, stream::put_frame};
 use crate::{
     method::Priority,
     wire::{self, FrameType, Hello, RequestId},
@@ -14,12 +14,19 @@ pub(super) const HELLO_ID: RequestId = RequestId(*b"hello\0\x80\0\x80\0\0\0\0\0\
 /// Request id of a Ping that only makes a silent server send a packet.
 pub(super) const KEEP_ALIVE_ID: RequestId = RequestId(*b"quiet\0\x80\0\x80\0\0\0\0\0\0\0");
 
-/// Appends the Ping that opens a lane and carries the client's hello.
-pub(super) fn put_client_hello(priority: Priority, out: &mut BytesMut) {
+/// Appends the Ping that opens a lane and carries the client's hello. `offer` contains the limit on
+/// calls and the services of a client that takes calls.
+pub(super) fn put_client_hello(
+    priority: Priority,
+    offer: Option<&(u32, Services)>,
+    out: &mut BytesMut,
+) {
     let hello = Hello {
         version: u32::from(wire::VERSION),
         priority,
-        ..Hello::default()
+        max_calls: offer.map_or(0, |it| it.0.max(1)),
+        services: offer.map_or_else(Vec::new, |it| it.1.names()),
+        draining: false,
     };
     put_frame(out, FrameType::Ping, None, false, HELLO_ID, |out| {
         hello.encode(out);

@@ -6,6 +6,7 @@ use futures_util::TryFutureExt as _;
 
 use crate::{
     call::{Codec, Request, Response},
+    connectivity::ChannelState,
     dispatch::{BoxFuture, Channel, Dispatch, Layer},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
@@ -79,6 +80,10 @@ where
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.executions.watch();
         (self.function)(request, self.next.clone()).map_err(check)
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.next.0.state()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

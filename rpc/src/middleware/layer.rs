@@ -42,6 +42,10 @@ macro_rules! as_inner {
             self.inner.close_channel()
         }
 
+        fn channel_state(&self) -> $crate::connectivity::ChannelState {
+            self.inner.channel_state()
+        }
+
         fn codec(
             &self,
             service: &'static $crate::method::ServiceDescriptor,

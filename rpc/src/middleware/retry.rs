@@ -8,7 +8,7 @@ use std::{
 use super::layer::as_inner;
 use crate::{
     backoff::Backoff,
-    call::{Policy, Recall, Request, Response, send},
+    call::{Policy, Recall, Request, Response, Wait, send},
     code::Code,
     dispatch::{Dispatch, Layer},
     status::{Result, Status},
@@ -20,6 +20,9 @@ use crate::{
 ///
 /// The delay between attempts is an exponential back-off with jitter, unless the server sets the delay with `grpc-retry-pushback-ms`.
 ///
+/// Calls with a deadline also [wait for their server](crate::CallOptions::wait_for_server), in all
+/// shapes, unless [`max_attempts`](Self::max_attempts) is set.
+///
 /// A [pooled channel](crate::PooledChannel) already retries idempotent methods. This layer replaces these retries. Use it to change the
 /// number of attempts, the back-off or the codes, or for channels without a pool.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +30,7 @@ pub struct Retry {
     max_attempts: u32,
     backoff: Backoff,
     codes: u32,
+    wait: Wait,
 }
 
 impl Retry {
@@ -40,13 +44,16 @@ impl Retry {
                 longest: Duration::from_secs(2),
             },
             codes: bit(Code::Unavailable),
+            wait: Wait::Yes,
         }
     }
 
-    /// Sets the maximum number of attempts, including the first.
+    /// Sets the maximum number of attempts, including the first. Failed attempts to connect then
+    /// count too, so calls do not wait for their server.
     #[must_use]
     pub const fn max_attempts(mut self, max: u32) -> Self {
         self.max_attempts = max;
+        self.wait = Wait::No;
         self
     }
 
@@ -96,6 +103,9 @@ pub struct Retried<D> {
 
 impl<D: Dispatch> Dispatch for Retried<D> {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
+        if request.deadline.is_some() {
+            request.wait = request.wait.max(self.retry.wait);
+        }
         let mut attempts = Attempts {
             layer: self,
             made: 0,

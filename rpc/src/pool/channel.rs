@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::join_all};
 
 use super::{
     config::PoolConfig,
@@ -18,7 +18,8 @@ use super::{
     target::{HasWaiter, Target},
 };
 use crate::{
-    call::{Codec, Deliveries, Delivery, Method, Request, Response, send},
+    call::{Codec, Deliveries, Delivery, Method, Request, Response, Wait, send},
+    connectivity::ChannelState,
     dispatch::{BoxFuture, Connect, Dispatch},
     method::ServiceDescriptor,
     status::{Result, Status},
@@ -52,8 +53,8 @@ use crate::{
 ///
 /// Streams of requests are sent again from their beginning, if they fit into the buffer of [`MAX_KEPT_BYTES`](crate::call::MAX_KEPT_BYTES).
 ///
-/// If no connection can be opened, all calls fail immediately, including idempotent ones. To wait for a server that restarts, add
-/// [`Retry`](crate::middleware::Retry) to the channel.
+/// If no connection can be opened, all calls fail immediately, including idempotent ones, unless they
+/// [wait for the server](crate::CallOptions::wait_for_server).
 ///
 /// ```
 /// # use blixard_rpc::{Channel, Connect, Pool};
@@ -88,7 +89,6 @@ impl<C: Connect> Pool<C> {
     }
 
     /// Creates a pool whose calls wait for a server that restarts, because they have no other server.
-    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn waiting_for_restarts(connect: C, config: PoolConfig) -> Self {
         Self::build(connect, config, RESTART_TIME)
     }
@@ -243,7 +243,10 @@ impl<C: Connect> PooledChannel<C> {
     pub async fn ready(&self) -> Result<()> {
         // Only errors about a deadline name the method.
         let method = Method::Path("".into());
-        self.target.connection(&method, None, None).await.map(drop)
+        self.target
+            .connection(&method, None, None, Wait::No)
+            .await
+            .map(drop)
     }
 
     /// Waits for the one-way calls of this channel, like [`Channel::flush`](crate::Channel::flush).
@@ -269,6 +272,28 @@ impl<C: Connect> PooledChannel<C> {
     pub fn is_connected(&self) -> bool {
         let entries = self.target.entries();
         entries.iter().any(|entry| entry.connection().is_some())
+    }
+}
+
+impl<C: Connect> PooledChannel<C> {
+    /// Begins to connect to all addresses, without waiting.
+    pub(crate) fn dial(&self) {
+        if !self.deliveries.is_closed() {
+            self.target.dial_missing(&self.target.entries());
+        }
+    }
+
+    /// Sets the addresses of a peer that is a name.
+    pub(crate) fn set_members(&self, members: Vec<C::Peer>) {
+        self.target.set_members(members);
+    }
+
+    /// Returns a channel to each address.
+    pub(crate) fn members(&self) -> impl Iterator<Item = Self> {
+        self.target.entries().into_iter().map(|entry| Self {
+            target: Arc::new(self.target.member(entry)),
+            ..self.clone()
+        })
     }
 }
 
@@ -303,14 +328,19 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
         self.send(request).right_future()
     }
 
+    fn channel_state(&self) -> ChannelState {
+        if self.deliveries.is_closed() {
+            return ChannelState::Closed;
+        }
+        self.target.state()
+    }
+
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             self.deliveries.close().await;
-            let mut result = Ok(());
-            for entry in self.target.entries() {
-                result = result.and(entry.close().await);
-            }
-            result
+            let entries = self.target.entries();
+            let closed = join_all(entries.iter().map(|entry| entry.close())).await;
+            closed.into_iter().collect()
         })
     }
 
@@ -348,7 +378,6 @@ mod tests {
         time::Duration,
     };
 
-    use futures_util::future::join_all;
     use tokio::{
         sync::watch,
         time::{Instant, sleep},

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use tokio::{
     sync::Notify,
     task::AbortHandle,
@@ -20,7 +21,9 @@ use super::{
     slot::{Next, REFUSED_WITHIN, Slot, after},
 };
 use crate::{
+    block_on::RuntimeUser,
     code::Code,
+    connectivity::ChannelState,
     dispatch::{Connect, Dispatch as _},
     explain::no_answer,
     random::random_u64,
@@ -41,6 +44,10 @@ struct State<K> {
     slot: Slot<K>,
     /// The task that opens or watches the connection.
     task: Option<AbortHandle>,
+    /// Whether the connection was evicted, and no call has needed it since.
+    is_evicted: bool,
+    /// Number of consecutive attempts that gave no lasting connection, if the entry stays connected.
+    redials: u32,
 }
 
 /// Events of all entries of one channel, for the calls that wait for a connection.
@@ -49,6 +56,7 @@ pub(super) struct Events {
     pub(super) changed: Notify,
     /// Whether a connection has ended since the last call of [`take_lost`](Self::take_lost).
     lost: AtomicBool,
+    _runtime: RuntimeUser,
 }
 
 impl Events {
@@ -72,9 +80,12 @@ impl<C: Connect> Entry<C> {
     pub(super) fn new(
         peer: C::Peer,
         connect: Arc<C>,
-        config: PoolConfig,
+        mut config: PoolConfig,
         events: Arc<Events>,
     ) -> Self {
+        if connect.stays_connected() {
+            config.idle_timeout = Duration::MAX;
+        }
         Self {
             peer,
             connect,
@@ -82,6 +93,8 @@ impl<C: Connect> Entry<C> {
             state: Mutex::new(State {
                 slot: Slot::new(Instant::now()),
                 task: None,
+                is_evicted: false,
+                redials: 0,
             }),
             events,
             counted_attempt: AtomicU64::new(0),
@@ -97,6 +110,7 @@ impl<C: Connect> Entry<C> {
 
     pub(super) fn acquire(self: &Arc<Self>, has_waited: bool) -> Answer<C> {
         let mut state = self.lock();
+        state.is_evicted = false;
         match state.slot.acquire(Instant::now(), has_waited) {
             Next::Call(connection) => Answer::Call(self.lease(state.slot.attempt(), connection)),
             Next::Dial(attempt) => Answer::Dial(attempt),
@@ -105,11 +119,22 @@ impl<C: Connect> Entry<C> {
         }
     }
 
-    /// Returns the number of calls in flight, if the connection is open.
+    /// Returns the number of calls in flight, if the connection is open and its peer is not silent.
     pub(super) fn load(&self) -> Option<usize> {
         let state = self.lock();
-        state.slot.connection()?;
-        Some(state.slot.calls())
+        let is_silent = C::is_silent(state.slot.connection()?);
+        (!is_silent).then(|| state.slot.calls())
+    }
+
+    pub(super) fn state(&self) -> ChannelState {
+        let of_connection = self.connection().map(|it| it.channel_state());
+        let known = of_connection.filter(|state| *state != ChannelState::Unknown);
+        known.unwrap_or_else(|| self.lock().slot.state())
+    }
+
+    /// Ends the back-off within this time.
+    pub(super) fn hurry(&self, within: Duration) {
+        self.lock().slot.hurry(Instant::now() + within);
     }
 
     pub(super) fn is_live(&self) -> bool {
@@ -132,6 +157,7 @@ impl<C: Connect> Entry<C> {
         let (task, discarded) = {
             let mut state = self.lock();
             state.slot.reset();
+            state.is_evicted = true;
             (state.task.take(), state.slot.take_discarded())
         };
         if let Some(task) = task {
@@ -166,14 +192,24 @@ impl<C: Connect> Entry<C> {
                 silent_until: slot.silent_until(),
             }
         };
-        let task = tokio::spawn(dial_and_watch(
+        let watched = dial_and_watch(
             Arc::downgrade(self),
             Arc::clone(&self.connect),
             self.peer.clone(),
             self.config,
             attempt,
             retries,
-        ));
+        );
+        let task = if self.connect.stays_connected() {
+            let entry = Arc::downgrade(self);
+            tokio::spawn(
+                watched
+                    .then(move |lasted| redial(entry, attempt, lasted, restart_time))
+                    .map(drop),
+            )
+        } else {
+            tokio::spawn(watched.map(drop))
+        };
         let mut state = self.lock();
         if attempt == state.slot.attempt() {
             state.task = Some(task.abort_handle());
@@ -260,7 +296,42 @@ struct Retries {
     silent_until: Option<Instant>,
 }
 
-/// Opens a connection and watches it until it ends or is no longer needed.
+/// Follows an attempt with the next one, unless a call or an eviction comes first.
+///
+/// A connection that did not last counts towards the back-off, because the server may close each
+/// connection of this client.
+async fn redial<C: Connect>(
+    entry: Weak<Entry<C>>,
+    attempt: u64,
+    lasted: Option<Duration>,
+    restart_time: Duration,
+) -> Option<()> {
+    let delay = {
+        let entry = entry.upgrade()?;
+        let (backoff, mut state) = (entry.config.backoff, entry.lock());
+        if lasted >= Some(backoff.longest) {
+            state.redials = 0;
+        }
+        state.redials = state.redials.saturating_add(1);
+        backoff.jittered(state.redials)
+    };
+    sleep(delay).await;
+    let (entry, now) = (entry.upgrade()?, Instant::now());
+    let mut state = entry.lock();
+    if state.is_evicted || state.slot.attempt() != attempt || state.slot.is_live() {
+        return None;
+    }
+    state.slot.hurry(now);
+    let next = state.slot.acquire(now, false);
+    drop(state);
+    if let Next::Dial(attempt) = next {
+        entry.dial(attempt, restart_time);
+    }
+    Some(())
+}
+
+/// Opens a connection and watches it until it ends or is no longer needed. Returns the age of a
+/// connection that has ended.
 async fn dial_and_watch<C: Connect>(
     entry: Weak<Entry<C>>,
     connect: Arc<C>,
@@ -268,7 +339,7 @@ async fn dial_and_watch<C: Connect>(
     config: PoolConfig,
     attempt: u64,
     retries: Retries,
-) {
+) -> Option<Duration> {
     let fail_on_drop = FailOnDrop {
         entry: entry.clone(),
         attempt,
@@ -298,12 +369,10 @@ async fn dial_and_watch<C: Connect>(
     }
     let connection = result.as_ref().ok().cloned();
     fail_on_drop.disarm();
-    let Some(open) = entry.upgrade() else { return };
+    let open = entry.upgrade()?;
     let is_current = open.dialled(attempt, result);
     drop(open);
-    let Some(connection) = connection.filter(|_| is_current) else {
-        return;
-    };
+    let (connection, since) = (connection.filter(|_| is_current)?, Instant::now());
     tracing::debug!(?peer, attempt, "connected");
     let closed = C::closed(&connection);
     tokio::pin!(closed);
@@ -312,19 +381,17 @@ async fn dial_and_watch<C: Connect>(
         tokio::select! {
             reason = &mut closed => {
                 tracing::debug!(?peer, attempt, %reason, "the connection takes no new calls");
-                if let Some(entry) = entry.upgrade() {
-                    entry.closed(attempt, reason);
-                }
-                return;
+                entry.upgrade()?.closed(attempt, reason);
+                return Some(since.elapsed());
             }
             () = sleep_until(next_check) => {
-                let Some(entry) = entry.upgrade() else { return };
+                let entry = entry.upgrade()?;
                 let next = entry.change(|slot| slot.expire(attempt, &config, Instant::now()));
                 match next {
                     Some(at) => next_check = at,
                     None => {
                         tracing::debug!(?peer, attempt, "the idle connection is given up");
-                        return;
+                        return None;
                     }
                 }
             }

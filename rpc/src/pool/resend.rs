@@ -80,7 +80,12 @@ impl<C: Connect> Policy for Attempts<'_, C> {
             request.metadata.set_previous_attempts(self.retries);
         }
         let mut lease = target
-            .connection(&request.method, request.deadline, request.recall.as_ref())
+            .connection(
+                &request.method,
+                request.deadline,
+                request.recall.as_ref(),
+                request.wait,
+            )
             .await?;
         match lease.connection.dispatch(request).await {
             Ok(mut response) => {

@@ -6,7 +6,11 @@ use std::{error::Error as _, mem, time::Duration};
 use tokio::time::Instant;
 
 use super::config::PoolConfig;
-use crate::{dispatch::Silent, status::Status};
+use crate::{
+    connectivity::{ChannelState, NetworkPath},
+    dispatch::Silent,
+    status::Status,
+};
 
 /// State of the connection to one address.
 ///
@@ -243,6 +247,26 @@ impl<K: Clone> Slot<K> {
         match &self.state {
             State::Open { connection, .. } => Some(connection),
             State::Idle | State::Dialling { .. } | State::BackingOff { .. } => None,
+        }
+    }
+
+    pub(super) fn state(&self) -> ChannelState {
+        match &self.state {
+            State::Idle if self.silent_until.is_some() => ChannelState::Silent,
+            State::Idle => ChannelState::Idle,
+            State::Dialling { .. } => ChannelState::Connecting,
+            State::Open { since, .. } => ChannelState::Connected {
+                since: *since,
+                path: NetworkPath::Other,
+            },
+            State::BackingOff { reason, .. } => reason.to_state(),
+        }
+    }
+
+    /// Ends the back-off at this time at the latest.
+    pub(super) fn hurry(&mut self, latest: Instant) {
+        if let State::BackingOff { until, .. } = &mut self.state {
+            *until = latest.min(*until);
         }
     }
 

@@ -15,7 +15,9 @@ use super::{
     slot::after,
 };
 use crate::{
-    call::{Codec, Expiry, Method, Recall, Side, unless_recalled},
+    call::{Codec, Expiry, Method, Recall, Side, Wait, unless_recalled},
+    code::Code,
+    connectivity::ChannelState,
     dispatch::{Connect, Dispatch},
     method::ServiceDescriptor,
     random::random_u64,
@@ -72,9 +74,14 @@ struct Addresses<C: Connect> {
 }
 
 enum LookUp {
+    /// The program sets the addresses: they are the members of a group.
+    Never,
     Done,
     Running,
-    Failed { reason: Status, until: Instant },
+    Failed {
+        reason: Status,
+        until: Instant,
+    },
 }
 
 /// Result of a request for a connection.
@@ -134,11 +141,12 @@ impl<C: Connect> Target<C> {
         method: &Method,
         deadline: Option<Instant>,
         recall: Option<&Arc<Recall>>,
+        wait: Wait,
     ) -> Result<Lease<C>> {
         match self.ready() {
             Some(lease) => Ok(lease),
             // Boxed to keep the future small: most calls find an open connection.
-            None => Box::pin(self.connected(method, deadline, recall)).await,
+            None => Box::pin(self.connected(method, deadline, recall, wait)).await,
         }
     }
 
@@ -147,26 +155,96 @@ impl<C: Connect> Target<C> {
         method: &Method,
         deadline: Option<Instant>,
         recall: Option<&Arc<Recall>>,
+        wait: Wait,
     ) -> Result<Lease<C>> {
         let mut expiry = Expiry::new(method.clone(), Side::Connect, deadline, None)?;
-        let mut has_waited = false;
+        let (mut has_waited, mut refusal) = (false, None);
         loop {
             // The listener is registered before the entries are checked. An event between the check and the wait is therefore not missed.
             let mut changed = pin!(self.events.changed.notified());
             changed.as_mut().enable();
-            match self.acquire(has_waited)? {
-                Acquired::Lease(lease) => return Ok(lease),
-                Acquired::Connecting => has_waited = true,
-                Acquired::LookingUp => {}
+            let acquired = self.acquire(has_waited);
+            let backs_off = acquired.is_err();
+            if backs_off && wait != Wait::No {
+                self.hurry();
             }
-            let wait = unless_recalled(recall, async {
-                changed.await;
+            match acquired {
+                Ok(Acquired::Lease(lease)) => return Ok(lease),
+                Ok(Acquired::Connecting) => has_waited = true,
+                Ok(Acquired::LookingUp) => {}
+                Err(status) if wait == Wait::Yes && status.code() == Code::Unavailable => {
+                    (has_waited, refusal) = (false, Some(status))
+                }
+                Err(status) => return Err(status),
+            }
+            let changed = unless_recalled(recall, async {
+                if backs_off {
+                    // The end of a back-off is no event.
+                    let _ = timeout(Wait::PAUSE, changed).await;
+                } else {
+                    changed.await;
+                }
                 Ok(())
             });
             expiry
-                .run(pin!(wait))
+                .run(pin!(changed))
                 .await
-                .map_err(|status| self.connect_expired(&status))?;
+                .map_err(|status| self.connect_expired(&status, refusal.as_ref()))?;
+        }
+    }
+
+    /// Shortens the back-offs for a call that waits.
+    fn hurry(&self) {
+        for entry in self.entries() {
+            entry.hurry(Wait::MAX_BACKOFF);
+        }
+        if let Addressing::Named(addresses) = &self.addressing
+            && let LookUp::Failed { until, .. } = &mut lock(addresses).look_up
+        {
+            *until = (*until).min(Instant::now() + Wait::MAX_BACKOFF);
+        }
+    }
+
+    pub(super) fn state(&self) -> ChannelState {
+        let best = self.entries().iter().map(|entry| entry.state()).min();
+        match (best, &self.addressing) {
+            (None, Addressing::Named(addresses)) => match &lock(addresses).look_up {
+                LookUp::Never => no_members().to_state(),
+                LookUp::Done => ChannelState::Idle,
+                LookUp::Running => ChannelState::Connecting,
+                LookUp::Failed { reason, .. } => self.lookup_failed(reason).to_state(),
+            },
+            (best, _) => best.unwrap_or(ChannelState::Idle),
+        }
+    }
+
+    /// Replaces the addresses of a name, and ends its lookups.
+    pub(super) fn set_members(&self, members: Vec<C::Peer>) {
+        let Addressing::Named(addresses) = &self.addressing else {
+            return;
+        };
+        let mut known = lock(addresses);
+        known.look_up = LookUp::Never;
+        let removed = self.replace(&mut known.entries, members);
+        drop(known);
+        removed.iter().for_each(|entry| entry.evict());
+        self.events.changed.notify_waiters();
+    }
+
+    /// Returns the target of one address. It shares the connection with this target.
+    pub(super) fn member(self: &Arc<Self>, entry: Arc<Entry<C>>) -> Self {
+        let group = Arc::clone(self);
+        Self {
+            peer: entry.peer.clone(),
+            connect: Arc::clone(&self.connect),
+            config: self.config,
+            // The other members answer meanwhile, and the caller should learn of the failure.
+            restart_time: Duration::ZERO,
+            admit: Box::new(move |has_waiter| (group.admit)(has_waiter)),
+            events: Arc::clone(&self.events),
+            addressing: Addressing::Single(entry),
+            throttle: Throttle::new(),
+            kept_bytes: Arc::clone(&self.kept_bytes),
         }
     }
 
@@ -281,6 +359,8 @@ impl<C: Connect> Target<C> {
         let is_fresh = |at: Instant| has_waited || now < at + REFRESH_INTERVAL;
         let entries = addresses.entries.clone();
         match &addresses.look_up {
+            LookUp::Never if entries.is_empty() => return Err(no_members()),
+            LookUp::Never => return Ok((entries, false)),
             LookUp::Running => return Ok((entries, true)),
             LookUp::Failed { reason, until } if now < *until => {
                 // The addresses of the last successful lookup may still be valid.
@@ -314,7 +394,7 @@ impl<C: Connect> Target<C> {
             .is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
         let is_free = match &known.look_up {
             LookUp::Done => true,
-            LookUp::Running => false,
+            LookUp::Running | LookUp::Never => false,
             LookUp::Failed { until, .. } => Instant::now() >= *until,
         };
         if is_free && (self.events.take_lost() || is_old) {
@@ -328,7 +408,7 @@ impl<C: Connect> Target<C> {
         self.dial_missing(&entries);
     }
 
-    fn dial_missing(&self, entries: &[Arc<Entry<C>>]) {
+    pub(super) fn dial_missing(&self, entries: &[Arc<Entry<C>>]) {
         for entry in entries.iter().filter(|entry| !entry.is_live()) {
             if let Answer::Dial(attempt) = entry.acquire(false) {
                 // If the pool is full, the name has fewer connections. A call that finds no open connection receives the error.
@@ -430,13 +510,18 @@ impl<C: Connect> Target<C> {
         .with_not_accepted()
     }
 
-    fn connect_expired(&self, expired: &Status) -> Status {
+    fn connect_expired(&self, expired: &Status, refusal: Option<&Status>) -> Status {
+        let why = refusal.map_or_else(String::new, |it| format!("; {}", it.message()));
         Status::new(
             expired.code(),
-            format!("{}, to {:?}", expired.message(), self.peer),
+            format!("{}, to {:?}{why}", expired.message(), self.peer),
         )
         .with_not_accepted()
     }
+}
+
+fn no_members() -> Status {
+    Status::unavailable("the group has no members: add some with `Group::set`").with_not_accepted()
 }
 
 /// Chooses two connections at random and returns the less busy one, and whether both were open. If one of them is not open, returns the
@@ -456,8 +541,10 @@ fn choose<C: Connect>(entries: &[Arc<Entry<C>>]) -> (Option<&Arc<Entry<C>>>, boo
             (Some(&entries[at]), true)
         }
         _ => {
-            let open = entries
+            // The random beginning spreads calls over connections that are equally busy.
+            let open = entries[first..]
                 .iter()
+                .chain(&entries[..first])
                 .filter_map(|entry| Some((entry.load()?, entry)));
             let least = open.min_by_key(|(calls, _)| *calls);
             (least.map(|(_, entry)| entry), false)

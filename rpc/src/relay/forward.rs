@@ -9,6 +9,7 @@ use super::{
 use crate::{
     call::{Body, Codec, Expiry, Request, Response, Side},
     code::Code,
+    connectivity::ChannelState,
     dispatch::{BoxFuture, Channel, Dispatch},
     status::{Result, Status},
 };
@@ -91,6 +92,10 @@ impl<D: Dispatch> Dispatch for Relay<D> {
             Arrived::Part(responses) => expiry.limit(Body::stream(responses.ended_by(failure))),
         };
         Ok(response)
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.upstream.channel_state()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -7,10 +7,13 @@ use super::{
     lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+use crate::peers::Presence;
 use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
     method::{MethodDescriptor, ServiceDescriptor},
+    peers::ConnectedPeers,
     status::Result,
 };
 
@@ -24,8 +27,10 @@ pub struct Router {
     layers: Vec<Arc<dyn ErasedLayer>>,
     /// The services inside their layers. `None` if there are no layers.
     layered: Option<Channel>,
-    /// The [`Shutdown`] of the server. Requests share this list, so that they allocate nothing.
+    /// The [`Shutdown`] of the server and the session of a connection. Requests share this list, so
+    /// that they allocate nothing.
     extensions: Extensions,
+    pub(crate) peers: Option<ConnectedPeers>,
 }
 
 impl Router {
@@ -91,6 +96,26 @@ impl Router {
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) const fn has_fallback(&self) -> bool {
         self.services.fallback.is_some()
+    }
+
+    /// Lists the connections on which iroh and gRPC serve this router in `peers`.
+    #[must_use]
+    pub fn peers(mut self, peers: &ConnectedPeers) -> Self {
+        self.peers = Some(peers.clone());
+        self
+    }
+
+    /// Creates the session of a new connection, and the router that passes it to the handlers.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn for_connection(
+        &self,
+        peer: Peer,
+        standing: Option<Standing>,
+    ) -> (Presence, Self) {
+        let presence = Presence::new(peer, standing, self.peers.as_ref());
+        let mut router = self.clone();
+        router.extensions.insert(presence.session.clone());
+        (presence, router)
     }
 
     /// Passes the shutdown signal of a server to the handlers.

@@ -1,12 +1,16 @@
 //! Creates the iroh endpoints of servers and clients.
 
 use std::{
+    fmt,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
+    sync::{Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
-use iroh::{EndpointId, SecretKey, endpoint::BindOpts};
+use iroh::{
+    Endpoint, EndpointId, SecretKey, address_lookup::AddressLookupBuilder, endpoint::BindOpts,
+};
 
 use super::key::load_or_create_key;
 use crate::{
@@ -15,8 +19,9 @@ use crate::{
 };
 
 /// Source of the secret key.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) enum Identity {
+    #[default]
     New,
     File(PathBuf),
     Key(Box<SecretKey>),
@@ -29,6 +34,53 @@ impl Identity {
             Self::File(path) => load_or_create_key(path),
             Self::Key(key) => Ok(SecretKey::clone(key)),
         }
+    }
+}
+
+/// Address lookups for an endpoint that does not exist yet.
+#[derive(Default)]
+pub(super) struct Lookups {
+    builders: Vec<Mutex<Option<AddLookup>>>,
+    /// Builders can be used once. A group that tries again gets the first error again.
+    added: OnceLock<Result<()>>,
+}
+
+type AddLookup = Box<dyn FnOnce(&Endpoint) -> Result<()> + Send>;
+
+impl Lookups {
+    pub(super) fn push<L: AddressLookupBuilder>(
+        &mut self,
+        create: impl FnOnce(EndpointId) -> Result<L> + Send + 'static,
+    ) {
+        let add = |endpoint: &Endpoint| {
+            let failed = |error: &dyn fmt::Display| {
+                Status::unavailable(format!("cannot start the address lookup: {error:#}"))
+            };
+            let lookup = create(endpoint.id())?.into_address_lookup(endpoint);
+            let all = endpoint.address_lookup().map_err(|it| failed(&it))?;
+            all.add(lookup.map_err(|it| failed(&it))?);
+            Ok(())
+        };
+        self.builders.push(Mutex::new(Some(Box::new(add))));
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.builders.is_empty()
+    }
+
+    pub(super) fn add_to(&self, endpoint: &Endpoint) -> Result<()> {
+        let builders = self.builders.iter();
+        let mut builders =
+            builders.filter_map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).take());
+        self.added
+            .get_or_init(|| builders.try_for_each(|add| add(endpoint)))
+            .clone()
+    }
+}
+
+impl fmt::Debug for Lookups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} lookups", self.builders.len())
     }
 }
 

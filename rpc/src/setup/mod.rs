@@ -2,7 +2,7 @@
 
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod address;
-mod connect;
+mod client;
 #[cfg(feature = "iroh")]
 mod endpoint;
 #[cfg(feature = "iroh")]
@@ -16,7 +16,7 @@ mod serving;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod signal;
 
-pub use connect::{ConnectClient, Connecting, connect};
+pub use client::{ConnectClient, Connecting, Group, connect};
 #[cfg(feature = "iroh")]
 pub use key::load_or_create_key;
 #[cfg(any(feature = "iroh", feature = "grpc"))]

@@ -4,22 +4,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     address::resolve,
-    connect::LocalServer,
-    endpoint::{Identity, Sockets, bind_when_free},
+    client::LocalServer,
+    endpoint::{Identity, Lookups, Sockets, bind_when_free},
 };
 use crate::{
-    call::{Peer, Request},
+    call::Request,
     dispatch::{Channel, Layer as _},
     middleware::{Next, from_fn},
     pool::{Pool, PoolConfig},
     server::Router,
     status::{Result, Status},
-    transport::{
-        Memory,
-        iroh::{
-            Endpoint, EndpointHandle, EndpointId, IrohConnector, IrohServer, NetworkConfig, Reach,
-            ServerHandle,
-        },
+    transport::iroh::{
+        Endpoint, EndpointHandle, IrohConnector, IrohServer, NetworkConfig, Reach, ServerHandle,
     },
 };
 
@@ -30,6 +26,7 @@ pub(super) struct OverIroh {
     pub(super) network: Option<NetworkConfig>,
     pub(super) address: Option<String>,
     pub(super) endpoint: Option<Endpoint>,
+    pub(super) lookups: Lookups,
     pub(super) server: Box<dyn FnOnce(Router) -> IrohServer + Send>,
 }
 
@@ -41,6 +38,7 @@ impl OverIroh {
             network: None,
             address: None,
             endpoint: None,
+            lookups: Lookups::default(),
             server: Box::new(IrohServer::new),
         }
     }
@@ -62,6 +60,7 @@ impl OverIroh {
         let mut network = self.network.clone().unwrap_or_default();
         network.reach = self.reach.clone().or(network.reach);
         let endpoint = self.open(&network).await?;
+        self.lookups.add_to(&endpoint)?;
         // An existing endpoint may have QUIC settings of its own.
         let known = (!is_existing || self.network.is_some()).then(|| network.clone());
         let server = (self.server)(gated).spawn_with(Endpoint::clone(&endpoint), known.clone());
@@ -74,7 +73,8 @@ impl OverIroh {
         let connector = IrohConnector::with_handle(endpoint.clone());
         let connector = known.into_iter().fold(connector, IrohConnector::network);
         let local = LocalServer {
-            memory: in_memory(router, endpoint.id(), stop.clone()),
+            peers: router.peers.clone().unwrap_or_default(),
+            services: in_memory(router, stop.clone()),
             pool: Pool::waiting_for_restarts(connector.clone(), PoolConfig::default()),
             connector,
             network,
@@ -106,10 +106,9 @@ impl OverIroh {
 }
 
 /// Returns the channel from a server to itself.
-fn in_memory(router: Router, id: EndpointId, stop: CancellationToken) -> Memory<Channel> {
-    let as_peer = from_fn(move |mut request: Request, next: Next| {
+fn in_memory(router: Router, stop: CancellationToken) -> Channel {
+    let until_stopped = from_fn(move |request: Request, next: Next| {
         let has_stopped = stop.is_cancelled();
-        request.peer = Peer::Key(*id.as_bytes());
         async move {
             if has_stopped {
                 return Err(Status::unavailable("the server was shut down").with_not_accepted());
@@ -117,5 +116,5 @@ fn in_memory(router: Router, id: EndpointId, stop: CancellationToken) -> Memory<
             next.run(request).await
         }
     });
-    Memory::new(Channel::new(as_peer.layer(router)))
+    Channel::new(until_stopped.layer(router))
 }

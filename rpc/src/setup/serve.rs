@@ -16,7 +16,9 @@ use super::{serving::Serving, signal::Signals};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{self, GrpcServer};
 #[cfg(feature = "iroh")]
-use crate::transport::iroh::{Endpoint, IrohServer, NetworkConfig, Reach, SecretKey};
+use crate::transport::iroh::{
+    Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
+};
 use crate::{
     call::GRACE,
     dispatch::BoxFuture,
@@ -140,6 +142,7 @@ impl Serve {
         if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
             self.router = self.router.partial_reflection();
         }
+        let peers = self.router.peers.get_or_insert_default().clone();
         let mode = self.mode()?;
         let gates = self
             .migration
@@ -215,6 +218,7 @@ impl Serve {
             #[cfg(feature = "grpc")]
             tcp: tcp.flatten(),
             gates,
+            peers,
             stop,
             task,
         })
@@ -268,6 +272,24 @@ impl Serve {
     /// Sets the certificates and the token for relays, and the congestion control.
     pub fn network(mut self, network: NetworkConfig) -> Self {
         self.iroh.network = Some(network);
+        self
+    }
+
+    /// Publishes the addresses of the server with `lookup`, and finds the peers that it calls there.
+    pub fn address_lookup(mut self, lookup: impl AddressLookupBuilder) -> Self {
+        self.iroh.lookups.push(|_| Ok(lookup));
+        self
+    }
+
+    /// Announces the key, the addresses and the names of the services to every host of the local
+    /// network. See [`discovery`](crate::discovery). All of these hosts can then call, unless a layer
+    /// restricts the callers.
+    #[cfg(feature = "mdns")]
+    pub fn announce(mut self) -> Self {
+        let router = self.router.clone();
+        self.iroh
+            .lookups
+            .push(move |key| crate::discovery::Lookup::new(key, Some(&router)));
         self
     }
 

@@ -8,14 +8,15 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "iroh")]
-use super::connect::LocalServer;
+use super::client::LocalServer;
 use super::{
-    connect::{Connecting, connect},
+    client::{Connecting, Group, connect},
     signal::Signals,
 };
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{Endpoint, EndpointId, IrohPeer};
 use crate::{
+    peers::ConnectedPeers,
     runner::{Gates, MigrationStrategy},
     status::{Result, Status},
 };
@@ -29,6 +30,7 @@ pub struct Serving {
     #[cfg(feature = "grpc")]
     pub(super) tcp: Option<(SocketAddr, bool)>,
     pub(super) gates: Option<Gates>,
+    pub(super) peers: ConnectedPeers,
     pub(super) stop: CancellationToken,
     pub(super) task: JoinHandle<()>,
 }
@@ -114,6 +116,24 @@ impl Serving {
         #[cfg(feature = "iroh")]
         let connecting = connecting.through(self.local.clone());
         connecting
+    }
+
+    /// Connects like [`Group::connect`], but with the key and the sockets of this server, which may
+    /// be a member itself.
+    pub fn connect_group(
+        &self,
+        targets: impl IntoIterator<Item: fmt::Display>,
+    ) -> Connecting<Group> {
+        let connecting = Group::connect(targets);
+        #[cfg(feature = "iroh")]
+        let connecting = connecting.through(self.local.clone());
+        connecting
+    }
+
+    /// Returns the connected peers.
+    #[must_use]
+    pub fn peers(&self) -> &ConnectedPeers {
+        &self.peers
     }
 
     /// Serves until Ctrl-C or SIGTERM, and then shuts down. A second signal ends the wait for calls in flight.

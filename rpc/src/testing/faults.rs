@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use crate::{
     call::{Body, BodyStream, Codec, Request, Response},
+    connectivity::ChannelState,
     dispatch::{BoxFuture, Dispatch, Layer},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -233,6 +234,10 @@ impl<D: Dispatch> Dispatch for Faulty<D> {
         let mut response = response?;
         response.body = cut(response.body, faults.status("was cut"));
         Ok(response)
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.inner.channel_state()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -1,22 +1,28 @@
 //! [`Memory`]: connects a client and a server in the same process. They exchange encoded messages.
 
 use std::{
+    any::Any,
     fmt,
-    future::poll_fn,
+    future::{poll_fn, ready},
     mem,
+    panic::AssertUnwindSafe,
     pin::{Pin, pin},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, Waker},
 };
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::oneway::OnewayCalls;
 use crate::{
-    call::{Body, BodyStream, Codec, Peer, Request, Response},
-    dispatch::{BoxFuture, Dispatch},
+    call::{Body, BodyStream, Codec, Extensions, Peer, Request, Response},
+    connectivity::{ChannelState, NetworkPath},
+    dispatch::{BoxFuture, Channel, Dispatch},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
+    peers::{ConnectedPeers, Offer, Presence, Session},
+    server::Router,
     status::{Result, Status},
 };
 
@@ -28,20 +34,119 @@ use crate::{
 /// Two kinds of calls run in a task of their own, because their caller does not wait for them: one-way calls, and bidirectional calls that
 /// have returned while their handler still waits for the first request. Outside of a tokio runtime, the caller waits for a one-way call,
 /// and a bidirectional call runs while its responses are read.
+///
+/// The transport and its clones count as one connection, with one [`Session`].
 pub struct Memory<D> {
     inner: Arc<D>,
     codec: Codec,
+    way: Arc<AssertUnwindSafe<Way>>,
+    /// `None` in the channels of the sessions, which must not keep their own connection open.
+    connection: Option<Arc<AssertUnwindSafe<Connection>>>,
+}
+
+/// One direction of a connection. `AssertUnwindSafe` preserves the auto traits of the release.
+struct Way {
     oneway: Arc<OnewayCalls>,
+    session: Session,
+    /// Contains `session`.
+    extensions: Extensions,
+    since: Instant,
+}
+
+impl Way {
+    #[inline]
+    fn receive(&self, request: &mut Request) {
+        request.peer = self.session.peer().clone();
+        if request.extensions.is_empty() {
+            request.extensions = self.extensions.clone();
+        } else {
+            request.set_extension(self.session.clone());
+        }
+    }
+}
+
+#[derive(Default)]
+struct Connection {
+    offered: Option<Router>,
+    peers: Option<ConnectedPeers>,
+    sessions: Vec<Presence>,
 }
 
 impl<D: Dispatch> Memory<D> {
     /// Creates a transport that calls `inner`. Messages are encoded in postcard if both sides have the same schema.
     pub fn new(inner: D) -> Self {
-        Self {
-            inner: Arc::new(inner),
-            codec: Codec::Postcard,
+        Self::connect(
+            Arc::new(inner),
+            Codec::Postcard,
+            Peer::Memory,
+            Connection::default(),
+        )
+    }
+
+    /// Offers services that the handlers can call, like `connect(..).offer(..)`. Returns a new
+    /// connection.
+    #[must_use]
+    pub fn offer(self, services: impl Into<Router>) -> Self {
+        let connection = Connection {
+            offered: Some(services.into()),
+            peers: self.connection.and_then(|it| it.peers.clone()),
+            sessions: Vec::new(),
+        };
+        let peer = self.way.session.peer().clone();
+        Self::connect(self.inner, self.codec, peer, connection)
+    }
+
+    /// Calls with the identity `peer`, and appears in `peers` until the last clone is dropped.
+    /// Returns a new connection, so call this method last.
+    #[must_use]
+    pub fn join(self, peers: &ConnectedPeers, peer: impl Into<Peer>) -> Self {
+        let connection = Connection {
+            offered: self.connection.and_then(|it| it.offered.clone()),
+            peers: Some(peers.clone()),
+            sessions: Vec::new(),
+        };
+        Self::connect(self.inner, self.codec, peer.into(), connection)
+    }
+
+    fn connect(inner: Arc<D>, codec: Codec, peer: Peer, mut connection: Connection) -> Self {
+        let router = (&*inner as &dyn Any).downcast_ref::<Router>();
+        let standing = connection
+            .peers
+            .as_ref()
+            .and_then(|_| router?.standing(&peer));
+        let client = Presence::new(peer, standing, connection.peers.as_ref());
+        let mut this = Self::direction(inner, codec, &client);
+        let offer = connection.offered.clone().map(|router| {
+            let server = Presence::new(Peer::Memory, None, router.peers.as_ref());
+            server.begin()(Some(this.clone().into_offer()));
+            let reverse = Memory::direction(Arc::new(router), codec, &server);
+            connection.sessions.push(server);
+            reverse.into_offer()
+        });
+        client.begin()(offer);
+        connection.sessions.push(client);
+        this.connection = Some(Arc::new(AssertUnwindSafe(connection)));
+        this
+    }
+
+    fn direction(inner: Arc<D>, codec: Codec, caller: &Presence) -> Self {
+        let mut way = Way {
             oneway: Arc::default(),
+            session: caller.session.clone(),
+            extensions: Extensions::new(),
+            since: Instant::now(),
+        };
+        way.extensions.insert(caller.session.clone());
+        Self {
+            inner,
+            codec,
+            way: Arc::new(AssertUnwindSafe(way)),
+            connection: None,
         }
+    }
+
+    fn into_offer(self) -> Offer {
+        Box::new(|| Channel::new(self))
     }
 
     /// Sets the codec. Protobuf is used instead of postcard where the schemas are different.
@@ -74,6 +179,7 @@ impl<D: Dispatch> Memory<D> {
             response.body = Body::stream(Responses {
                 body: response.body,
                 _end: end,
+                _connection: self.connection.clone(),
             });
         }
         Ok(response)
@@ -81,12 +187,14 @@ impl<D: Dispatch> Memory<D> {
 
     /// Runs a one-way call in a task of its own, or in the task of the caller if there is no runtime.
     async fn dispatch_oneway(&self, request: Request) -> Result<Response> {
-        let inner = Arc::clone(&self.inner);
+        let this = self.clone();
         let call = |mut request: Request| async move {
-            request.peer = Peer::Memory;
-            inner.dispatch(request).await
+            // The whole clone is captured, so that the session lasts until the call has ended.
+            let this = this;
+            this.way.receive(&mut request);
+            this.inner.dispatch(request).await
         };
-        self.oneway.carry(request, call).await
+        self.way.oneway.carry(request, call).await
     }
 }
 
@@ -96,10 +204,13 @@ impl<D: Dispatch> Dispatch for Memory<D> {
     }
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
+        if let Err(status) = self.way.session.check_open() {
+            return Box::pin(ready(Err(status)));
+        }
         if request.is_oneway() {
             return Box::pin(self.dispatch_oneway(request));
         }
-        request.peer = Peer::Memory;
+        self.way.receive(&mut request);
         if request.body.is_stream() || may_be_answered_by_stream(&request) {
             Box::pin(self.dispatch_stream(request))
         } else {
@@ -111,6 +222,16 @@ impl<D: Dispatch> Dispatch for Memory<D> {
         match self.codec {
             Codec::Postcard => self.inner.codec(service),
             Codec::Protobuf => Codec::Protobuf,
+        }
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        match self.way.session.check_open() {
+            Ok(()) => ChannelState::Connected {
+                since: self.way.since,
+                path: NetworkPath::Other,
+            },
+            Err(status) => status.to_state(),
         }
     }
 
@@ -129,7 +250,8 @@ impl<D> Clone for Memory<D> {
         Self {
             inner: Arc::clone(&self.inner),
             codec: self.codec,
-            oneway: Arc::clone(&self.oneway),
+            way: Arc::clone(&self.way),
+            connection: self.connection.clone(),
         }
     }
 }
@@ -265,6 +387,7 @@ fn call_ended() -> Status {
 struct Responses {
     body: Body,
     _end: Option<EndRequests>,
+    _connection: Option<Arc<AssertUnwindSafe<Connection>>>,
 }
 
 impl BodyStream for Responses {

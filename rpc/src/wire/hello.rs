@@ -21,9 +21,10 @@ pub struct Hello {
     pub version: u32,
     /// Priority of the lane that the Ping opens. Sent by clients.
     pub priority: Priority,
-    /// Maximum number of concurrent calls on the connection. Sent by servers.
+    /// Maximum number of concurrent calls on the connection. Sent by servers, and by clients that
+    /// offer services.
     pub max_calls: u32,
-    /// Full names of the services and the fingerprints of their schemas. Sent by servers.
+    /// Full names of the services and the fingerprints of their schemas.
     pub services: Vec<(String, Fingerprint)>,
     /// Whether the server accepts no new calls and closes the connection after the calls in flight. Sent by servers, in a later Pong.
     pub draining: bool,

@@ -3,6 +3,7 @@
 
 mod clients;
 mod floods;
+mod hubs;
 mod raw;
 mod servers;
 mod target;

@@ -5,6 +5,7 @@ mod clusters;
 mod crowd;
 mod direct_calls;
 mod drain;
+mod fleet;
 mod limits;
 mod network_changes;
 mod outages;

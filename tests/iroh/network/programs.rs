@@ -20,7 +20,8 @@ pub(crate) fn in_lab(programs: &[&str], test: impl FnOnce()) {
     }
     if lab::enter() {
         for program in programs.iter().chain(&["roamer"]) {
-            symlink(built.join(program), Path::new(lab::PROGRAMS).join(program)).unwrap();
+            let name = Path::new(program).file_name().unwrap();
+            symlink(built.join(program), Path::new(lab::PROGRAMS).join(name)).unwrap();
         }
         test();
     }

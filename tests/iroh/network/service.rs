@@ -9,6 +9,12 @@ use tokio::time::sleep;
 /// Calls of every shape with a chosen duration.
 #[iroh_service(package = "network.v1")]
 pub(crate) trait Lasting {
+    /// Returns after this number of milliseconds.
+    #[rpc(idempotent)]
+    async fn wait(&self, millis: u64) -> Result<()> {
+        sleep(Duration::from_millis(millis)).await;
+        Ok(())
+    }
     /// Returns `data` after `millis` milliseconds.
     async fn echo(&self, data: Bytes, millis: u64) -> Result<Bytes>;
     /// Counts up to `count`, with one number every `millis` milliseconds.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_core::Stream;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::status::{Result, Status};
 
@@ -19,6 +19,9 @@ use crate::status::{Result, Status};
 ///
 /// [`finish`](Self::finish) completes the stream, and [`fail`](Self::fail) ends it with an error.
 /// The function that created the sender determines the effect of dropping it.
+///
+/// Clones feed the same stream, which ends when the last of them is gone. Where `finish` is required,
+/// each clone must call it.
 pub struct Sender<T, E = Status> {
     items: mpsc::Sender<Result<T, E>>,
     /// Reason why the stream is incomplete. It needs no room in the buffer, and is set before
@@ -38,6 +41,31 @@ impl<T, E> Sender<T, E> {
     /// If the future is dropped, the item was not sent.
     pub async fn send(&self, item: T) -> Result<()> {
         self.push(Ok(item)).await
+    }
+
+    /// Sends one item if the buffer has room.
+    ///
+    /// # Errors
+    /// Returns the item if the buffer is full or the stream was dropped.
+    pub fn try_send(&self, item: T) -> Result<(), TrySendError<T>> {
+        match self.items.try_reserve() {
+            Ok(room) => room.send(Ok(item)),
+            Err(TrySendError::Full(())) => return Err(TrySendError::Full(item)),
+            Err(TrySendError::Closed(())) => return Err(TrySendError::Closed(item)),
+        }
+        Ok(())
+    }
+
+    /// Sends one item from synchronous code. Blocks the thread while the buffer is full.
+    ///
+    /// # Errors
+    /// Returns `CANCELLED` if the stream was dropped.
+    ///
+    /// # Panics
+    /// Panics if it is called in an async task.
+    #[track_caller]
+    pub fn blocking_send(&self, item: T) -> Result<()> {
+        self.items.blocking_send(Ok(item)).map_err(|_| unread())
     }
 
     /// Completes the stream after the items that were sent.
@@ -68,18 +96,27 @@ impl<T, E> Sender<T, E> {
 
     /// Returns a second sender, which may be dropped without `finish`.
     pub(super) fn lend(&self) -> Self {
-        Self {
-            items: self.items.clone(),
-            interruption: Arc::clone(&self.interruption),
-            must_finish: false,
-        }
+        let mut sender = self.clone();
+        sender.must_finish = false;
+        sender
     }
 
     async fn push(&self, item: Result<T, E>) -> Result<()> {
-        self.items
-            .send(item)
-            .await
-            .map_err(|_| Status::cancelled("the stream is no longer read"))
+        self.items.send(item).await.map_err(|_| unread())
+    }
+}
+
+fn unread() -> Status {
+    Status::cancelled("the stream is no longer read")
+}
+
+impl<T, E> Clone for Sender<T, E> {
+    fn clone(&self) -> Self {
+        Self {
+            items: self.items.clone(),
+            interruption: Arc::clone(&self.interruption),
+            must_finish: self.must_finish,
+        }
     }
 }
 

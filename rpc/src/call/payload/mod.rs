@@ -7,6 +7,8 @@ mod compression;
 mod decoded;
 mod encode;
 mod encoded;
+mod io;
+mod resume;
 mod streaming;
 
 pub use batch::Batch;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures_core::Stream;
+use sync_wrapper::SyncWrapper;
 
 use super::{
     Body,
@@ -29,7 +30,7 @@ use crate::{
 /// # Cancel safety
 /// Dropping the future of [`next`](Self::next) loses no item. Dropping the stream cancels its call.
 pub struct Streaming<T, E = Status> {
-    source: Source<T, E>,
+    source: SyncWrapper<Source<T, E>>,
     ends_at_shutdown: bool,
 }
 
@@ -140,7 +141,7 @@ impl<T: Send + 'static, E: From<Status> + Send + 'static> Streaming<T, E> {
 impl<T, E> Streaming<T, E> {
     const fn of(source: Source<T, E>) -> Self {
         Self {
-            source,
+            source: SyncWrapper::new(source),
             ends_at_shutdown: false,
         }
     }
@@ -180,7 +181,7 @@ impl<T, E> Streaming<T, E> {
     /// Takes the trailing metadata of the call. The metadata is empty before the stream has ended, and for streams that do not come from a
     /// call.
     pub fn take_trailers(&mut self) -> Metadata {
-        match &mut self.source {
+        match self.source.get_mut() {
             Source::Wire(items, _) => items.take_trailers(),
             Source::Boxed(_) | Source::Iter(_) => Metadata::new(),
         }
@@ -195,7 +196,7 @@ impl<T, E> Streaming<T, E> {
         cx: &mut Context<'_>,
         read: impl FnOnce(&T),
     ) -> Poll<Option<Result<(), E>>> {
-        if let Source::Iter(items) = &mut self.source {
+        if let Source::Iter(items) = self.source.get_mut() {
             return Poll::Ready(items.next().as_ref().map(read).map(Ok));
         }
         let polled = Pin::new(self).poll_next(cx);
@@ -226,7 +227,7 @@ impl<T, E> Stream for Streaming<T, E> {
 
     #[inline]
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match &mut self.get_mut().source {
+        match self.get_mut().source.get_mut() {
             Source::Boxed(stream) => stream.as_mut().poll_next(cx),
             Source::Iter(items) => Poll::Ready(items.next().map(Ok)),
             Source::Wire(items, error) => items.poll_next(cx, *error),

@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     call::{Body, Codec, Delivery, Recall, Request, Response, unless_recalled},
+    connectivity::ChannelState,
     dispatch::{BoxFuture, Dispatch},
     link::{
         io::Link,
@@ -48,9 +49,22 @@ impl<L: Link> Dispatch for Connection<L> {
         .inspect_err(refused)
     }
 
+    fn channel_state(&self) -> ChannelState {
+        let state = self.state();
+        match state.refusal() {
+            Some(reason) => reason.to_state(),
+            None if self.is_silent() => ChannelState::Silent,
+            None => ChannelState::Connected {
+                since: state.since,
+                path: state.link.network_path(),
+            },
+        }
+    }
+
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             if !self.state().is_busy() && self.close_status().is_none() {
+                self.stop_serving().await;
                 self.close();
                 self.link().close_sent().await;
             }
@@ -186,8 +200,10 @@ impl<'a, L: Link> Call<'a, L> {
             self.permit = Permit::try_acquire(state, request.priority, may_use_reserve);
             if self.permit.is_none() {
                 let (method, deadline) = (request.method.clone(), request.deadline);
+                let is_nested = request.is_nested;
                 self.phase = blocked(&request.recall, async move {
-                    let permit = before(deadline, Permit::acquire(state, may_use_reserve)).await;
+                    let permit =
+                        before(deadline, Permit::acquire(state, may_use_reserve, is_nested)).await;
                     permit
                         .unwrap_or_else(|| Err(limit_status(state, &method)))
                         .map(Some)

@@ -1,8 +1,16 @@
 //! Handle to a client's connection.
 
-use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    fmt,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use tokio::{sync::watch, time::Instant};
 
 use super::{
+    duplex::Duplex,
     lane::{self, Lane},
     lanes::Lanes,
     liveness::LivenessConfig,
@@ -10,10 +18,15 @@ use super::{
     state::{ReadingTask, State},
 };
 use crate::{
-    call::{Delivery, Request},
-    link::io::{CloseCode, Link},
+    call::{Delivery, GRACE, Request},
+    link::{
+        io::{CloseCode, Link},
+        server::CallCount,
+        services::Services,
+    },
     method::Priority,
     status::{Result, Status},
+    wire::Hello,
 };
 
 /// An open connection to a peer, shared by all clients of all its services. Clones are handles to the same connection.
@@ -31,11 +44,77 @@ impl<L: Link> Clone for Connection<L> {
 struct Handle<L: Link> {
     state: Arc<State<L>>,
     lanes: Arc<Lanes<L>>,
+    on_drop: OnDrop,
+}
+
+#[cfg_attr(
+    not(feature = "iroh"),
+    allow(dead_code, reason = "only iroh has both directions")
+)]
+enum OnDrop {
+    Close,
+    /// Shuts down the server of the offered services, which then closes the connection.
+    Drain(watch::Sender<Option<Instant>>),
+    Nothing,
 }
 
 impl<L: Link> Drop for Handle<L> {
     fn drop(&mut self) {
-        self.state.link.close(CloseCode::Done, "no longer used");
+        match &self.on_drop {
+            OnDrop::Close => self.state.link.close(CloseCode::Done, "no longer used"),
+            OnDrop::Drain(drain) => _ = drain.send(Some(Instant::now() + GRACE)),
+            OnDrop::Nothing => {}
+        }
+    }
+}
+
+#[cfg_attr(
+    not(feature = "iroh"),
+    allow(dead_code, reason = "only iroh has both directions")
+)]
+impl<L: Link> Connection<L> {
+    /// Starts to use a connection on which this side also serves the calls that `served` counts.
+    pub(crate) fn offering(
+        link: L,
+        config: LivenessConfig,
+        offer: (u32, Services),
+        served: Arc<CallCount>,
+        drain: watch::Sender<Option<Instant>>,
+    ) -> Self {
+        let state = State::new(link, config, Some(Duplex::new(Some(offer), served)));
+        Self::start(state, OnDrop::Drain(drain))
+    }
+
+    /// Starts to call the client of an accepted connection, which has sent `hello`.
+    pub(crate) fn to_client(link: L, hello: Hello, served: Arc<CallCount>) -> Self {
+        let state = State::new(
+            link,
+            LivenessConfig::default(),
+            Some(Duplex::new(None, served)),
+        );
+        state.on_hello(hello);
+        Self::start(state, OnDrop::Nothing)
+    }
+
+    /// Returns a handle that does not keep the connection open.
+    pub(crate) fn borrowed(&self) -> Self {
+        Self(Arc::new(Handle {
+            state: Arc::clone(&self.0.state),
+            lanes: Arc::clone(&self.0.lanes),
+            on_drop: OnDrop::Nothing,
+        }))
+    }
+
+    /// Completes the calls of the peer, if this side offers services.
+    pub(super) async fn stop_serving(&self) {
+        if let OnDrop::Drain(drain) = &self.0.on_drop {
+            let _ = drain.send(Some(Instant::now() + GRACE));
+            self.closed().await;
+        }
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.state().is_silent.load(Ordering::Relaxed)
     }
 }
 
@@ -47,7 +126,11 @@ impl<L: Link> Connection<L> {
     /// # Panics
     /// Panics if it is called outside of a tokio runtime.
     pub fn new(link: L, config: LivenessConfig) -> Self {
-        let state = Arc::new(State::new(link, config));
+        Self::start(State::new(link, config, None), OnDrop::Close)
+    }
+
+    fn start(state: State<L>, on_drop: OnDrop) -> Self {
+        let state = Arc::new(state);
         let lanes = Arc::new(Lanes::new(Arc::clone(&state)));
         // The first lane carries the hello, so it is opened before the first call.
         lanes.open(Priority::Normal);
@@ -56,7 +139,11 @@ impl<L: Link> Connection<L> {
             ReadingTask::new(&state),
         ));
         monitor::spawn(Arc::clone(&lanes));
-        Self(Arc::new(Handle { state, lanes }))
+        Self(Arc::new(Handle {
+            state,
+            lanes,
+            on_drop,
+        }))
     }
 
     /// Returns the status of further calls, if the connection is closed.
@@ -73,13 +160,14 @@ impl<L: Link> Connection<L> {
     }
 
     /// Resolves when a pool should use another connection: this one is retired, or its server was
-    /// silent for some seconds.
+    /// silent for some seconds. A connection with an offer outlasts the silence, because the calls of
+    /// the server cannot move to another one.
     #[cfg(feature = "iroh")]
     pub(crate) async fn unfit(&self) -> Status {
         tokio::select! {
             biased;
             status = self.retired() => status,
-            status = self.state().wait_for_suspicion() => status,
+            status = self.state().wait_for_suspicion(), if self.state().offer().is_none() => status,
         }
     }
 

@@ -83,8 +83,9 @@ impl<L: Link> Lanes<L> {
         if open.len() < spread {
             let lane = Arc::new(Lane::new(&self.state));
             // The hello must be the first frame, so it is queued before other threads can see the lane.
-            lane.outbox
-                .put(Wake::Now, |out| put_client_hello(priority, out));
+            lane.outbox.put(Wake::Now, |out| {
+                put_client_hello(priority, self.state.offer(), out)
+            });
             open.push(Arc::clone(&lane));
             // This fails if an earlier lane was the first. That lane has ended, so calls continue to find their lane in `open`.
             let _ = lanes.first.set(Arc::clone(&lane));

@@ -5,6 +5,7 @@
 mod call;
 mod calls;
 mod connection;
+mod duplex;
 mod ids;
 mod lane;
 mod lanes;

@@ -2,7 +2,11 @@
 //!
 //! While calls wait, the task sends a Ping at intervals and expects a Pong. Independently of calls it detects a server that is silent.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::{
     sync::watch,
@@ -41,7 +45,24 @@ const SPREAD_TIME: Duration = Duration::from_secs(30);
 pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
     // Created before the task is spawned: a task on a runtime that shuts down may be dropped without being polled.
     let guard = FailOnDrop(Arc::clone(&lanes.state));
-    tokio::spawn(run(guard, lanes));
+    if lanes.state.is_reverse() {
+        tokio::spawn(run_reverse(guard, lanes));
+    } else {
+        tokio::spawn(run(guard, lanes));
+    }
+}
+
+/// Monitors the calls of a server to its client. The server itself detects a client that has failed.
+async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
+    let state = &lanes.state;
+    let (mut packets, mut last_loss) = (state.link.packets(), None);
+    let broken = loop {
+        tokio::select! {
+            broken = state.link.closed() => break broken,
+            () = busy_interval(state) => spread_over_loss(&lanes, &mut packets, &mut last_loss),
+        }
+    };
+    state.on_lost(&broken).await;
 }
 
 async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
@@ -101,10 +122,13 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
             lane.outbox
                 .put(Wake::Now, |out| put_ping(out, KEEP_ALIVE_ID));
         }
+        state
+            .is_silent
+            .store(silence.is_suspect(), Ordering::Relaxed);
         if silence.is_suspect() {
             state.suspect(silence.length());
         }
-        let now = silence.has_missed_probe() && state.is_busy();
+        let now = silence.has_missed_probe() && (state.is_busy() || state.offer().is_some());
         calls_wait.send_if_modified(|before| mem::replace(before, now) != now);
     });
     let lost = tokio::select! {
@@ -121,7 +145,8 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
     })
 }
 
-/// Resolves when the server is found to have restarted. Checks only while calls wait for a silent server.
+/// Resolves when the server is found to have restarted. Checks only while calls wait for a silent
+/// server, or this side waits for its calls.
 async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
     while calls_wait.wait_for(|wait| *wait).await.is_ok() {
         tokio::select! {
@@ -136,18 +161,24 @@ async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
 /// Sends pings while calls are in flight, until the server fails to answer one.
 async fn ping<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
-    let liveness = &state.liveness;
     let mut packets = state.link.packets();
     let mut last_loss = None;
     loop {
-        liveness.wait_for_call(|| state.is_busy()).await;
-        sleep(liveness.config.interval).await;
-        if !state.is_busy() {
-            continue;
-        }
+        busy_interval(state).await;
         spread_over_loss(lanes, &mut packets, &mut last_loss);
         if let Err(status) = ping_once(lanes).await {
             return status;
+        }
+    }
+}
+
+/// Waits for an interval that begins and ends with calls in flight.
+async fn busy_interval<L: Link>(state: &State<L>) {
+    loop {
+        state.liveness.wait_for_call(|| state.is_busy()).await;
+        sleep(state.liveness.config.interval).await;
+        if state.is_busy() {
+            return;
         }
     }
 }

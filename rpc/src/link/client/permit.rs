@@ -1,10 +1,15 @@
 //! Permits for concurrent calls on a connection.
 
-use std::{mem, pin::pin, sync::Arc, time::Duration};
+use std::{
+    mem,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::time::sleep;
 
-use super::state::State;
+use super::{duplex::STALL_TIMEOUT, state::State};
 use crate::{
     call::Method,
     link::io::Link,
@@ -27,6 +32,8 @@ enum Place {
     Stream,
     /// The reserve for small calls.
     Reserved,
+    /// The places for nested calls.
+    Nested,
 }
 
 impl<'a, L: Link> Permit<'a, L> {
@@ -50,8 +57,29 @@ impl<'a, L: Link> Permit<'a, L> {
     /// Waits for a permit. Only small calls may use the reserve.
     ///
     /// # Errors
-    /// The status of the connection, not accepted, if the connection is closed.
-    pub(super) async fn acquire(state: &'a Arc<State<L>>, is_small: bool) -> Result<Self> {
+    /// The status of the connection, not accepted, if the connection is closed. `RESOURCE_EXHAUSTED`
+    /// if the call may be part of a deadlock.
+    pub(super) async fn acquire(
+        state: &'a Arc<State<L>>,
+        is_small: bool,
+        is_nested: bool,
+    ) -> Result<Self> {
+        let Some(duplex) = &state.duplex else {
+            return Self::wait(state, is_small).await;
+        };
+        let permit = tokio::select! {
+            biased;
+            permit = Self::wait(state, is_small) => permit?,
+            Ok(()) = duplex.nested.enter(), if is_nested => Self::new(state, Place::Nested),
+            () = duplex.stalled(is_nested, &state.link) => return Err(deadlock_status(state)),
+        };
+        if permit.1 != Place::Reserved {
+            duplex.grants[usize::from(permit.1 == Place::Nested)].fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(permit)
+    }
+
+    async fn wait(state: &'a Arc<State<L>>, is_small: bool) -> Result<Self> {
         let mut entered = pin!(state.places.enter());
         let is_reserved = async {
             while !state.reserve.try_enter(state.places.limit()) {
@@ -108,6 +136,7 @@ fn release<L: Link>(state: &State<L>, place: Place) {
             state.places.leave();
         }
         Place::Reserved => state.reserve.leave(),
+        Place::Nested => state.duplex.iter().for_each(|it| it.nested.leave()),
     }
 }
 
@@ -117,6 +146,16 @@ pub(super) fn limit_status<L: Link>(state: &State<L>, method: &Method) -> Status
         "{}: not sent within its deadline, because {} calls are in flight on the connection to {}: that is the server's limit \
          (`Limits::max_calls`)",
         method.path(),
+        state.places.limit(),
+        state.link.peer(),
+    ))
+    .with_not_accepted()
+}
+
+fn deadlock_status<L: Link>(state: &State<L>) -> Status {
+    Status::resource_exhausted(format!(
+        "none of the {} calls in flight to {} has ended for {STALL_TIMEOUT:?}, and they may wait for this \
+         call: raise the peer's limit (`Limits::max_calls`), or nest fewer calls",
         state.places.limit(),
         state.link.peer(),
     ))

@@ -16,6 +16,7 @@ use tokio::{
 
 use super::{
     calls::{Calls, fail_all},
+    duplex::Duplex,
     ids::IdSource,
     liveness::{Liveness, LivenessConfig},
     reserve::Reserve,
@@ -28,7 +29,7 @@ use crate::{
         io::{Broken, CloseCode, Link, UNKNOWN_PEER_CODE},
         lane::Outbox,
         limits::DEFAULT_MAX_CALLS,
-        services::RemoteServices,
+        services::{RemoteServices, Services},
         silence::while_heard,
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
     },
@@ -59,7 +60,11 @@ pub(super) struct State<L: Link> {
     pub(super) budget: Budget,
     pub(super) places: Padded<Places>,
     pub(super) reserve: Reserve,
+    pub(super) duplex: Option<Box<Duplex>>,
     pub(super) liveness: Liveness,
+    pub(super) since: Instant,
+    /// Whether the server is suspected at this moment.
+    pub(super) is_silent: AtomicBool,
     /// Services from the server's hello. Set once.
     services: OnceLock<RemoteServices>,
     /// Becomes true when the hello has arrived or the connection is closed.
@@ -77,10 +82,11 @@ pub(super) struct State<L: Link> {
 }
 
 impl<L: Link> State<L> {
-    pub(super) fn new(link: L, config: LivenessConfig) -> Self {
+    pub(super) fn new(link: L, config: LivenessConfig, duplex: Option<Box<Duplex>>) -> Self {
+        let accounts = duplex.as_ref().and_then(|it| it.served.accounts());
         Self {
             // The streams in this budget carry the responses to calls of this side.
-            budget: Budget::new(link.spare_streams(), {
+            budget: Budget::new(link.spare_streams(), accounts, {
                 let link = link.clone();
                 move |streams| link.make_room(streams)
             }),
@@ -89,7 +95,10 @@ impl<L: Link> State<L> {
             outboxes: Mutex::default(),
             places: Padded(Places::new(DEFAULT_MAX_CALLS as usize)),
             reserve: Reserve::default(),
+            duplex,
             liveness: Liveness::new(config),
+            since: Instant::now(),
+            is_silent: AtomicBool::new(false),
             services: OnceLock::new(),
             on_hello: watch::Sender::new(false),
             draining: AtomicBool::new(false),
@@ -103,6 +112,16 @@ impl<L: Link> State<L> {
     /// Returns the services of the server, if its hello has arrived.
     pub(super) fn services(&self) -> Option<&RemoteServices> {
         self.services.get()
+    }
+
+    /// Returns the limit on calls and the services, if this side has dialled and takes calls.
+    pub(super) fn offer(&self) -> Option<&(u32, Services)> {
+        self.duplex.as_ref()?.offer.as_ref()
+    }
+
+    /// Returns whether this side has accepted the connection. Its server then watches the peer.
+    pub(super) fn is_reverse(&self) -> bool {
+        self.duplex.is_some() && self.offer().is_none()
     }
 
     /// Creates the outbox of a new lane.
@@ -126,7 +145,9 @@ impl<L: Link> State<L> {
 
     /// Returns whether a call is in flight.
     pub(super) fn is_busy(&self) -> bool {
-        self.places.is_busy() || self.reserve.is_used()
+        self.places.is_busy()
+            || self.reserve.is_used()
+            || self.duplex.as_ref().is_some_and(|it| it.nested.is_busy())
     }
 
     /// Returns the reason why the connection accepts no new calls, if there is one.
@@ -178,7 +199,10 @@ impl<L: Link> State<L> {
         {
             self.places.set_limit(max_calls);
             // Each call on a lane may be answered on a stream, which lasts long if the method was called by its path and streams.
-            self.link.allow_uni_streams(hello.max_calls);
+            // A client may not make a server reserve memory for more streams.
+            if !self.is_reverse() {
+                self.link.allow_uni_streams(hello.max_calls);
+            }
             self.on_hello.send_replace(true);
         }
     }

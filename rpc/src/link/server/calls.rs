@@ -73,7 +73,6 @@ impl CallCount {
     }
 
     /// Returns whether no call is in flight.
-    #[cfg(feature = "iroh")]
     pub(crate) fn is_idle(&self) -> bool {
         self.calls.load(Ordering::Relaxed) == 0
     }

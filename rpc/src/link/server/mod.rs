@@ -8,3 +8,5 @@ mod stream;
 
 pub use calls::{CallCount, Limits};
 pub use serve::serve;
+#[cfg(feature = "iroh")]
+pub(crate) use {serve::serve_in, state::Direction};

@@ -1,6 +1,6 @@
 //! Serves a connection: accepts its streams, detects a silent client, and drains the connection on shutdown.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use tokio::{
     task::JoinSet,
@@ -10,7 +10,7 @@ use tokio::{
 use super::{
     calls::{CallCount, Limits},
     lane,
-    state::State,
+    state::{Direction, State},
     stream,
 };
 use crate::{
@@ -39,6 +39,20 @@ pub async fn serve<L: Link, D: Dispatch>(
     limits: Limits,
     peer_calls: Arc<CallCount>,
     peaks: &Peaks,
+    drain: Drain,
+) {
+    let link = (link, Direction::Forward);
+    serve_in(link, dispatch, services, limits, peer_calls, peaks, drain).await;
+}
+
+/// Same as [`serve`], for a connection that may have calls in the other direction.
+pub(crate) async fn serve_in<L: Link, D: Dispatch>(
+    link: (L, Direction),
+    dispatch: Arc<D>,
+    services: Services,
+    limits: Limits,
+    peer_calls: Arc<CallCount>,
+    peaks: &Peaks,
     mut drain: Drain,
 ) {
     let state = Arc::new(State::new(link, dispatch, services, limits, peer_calls));
@@ -46,7 +60,7 @@ pub async fn serve<L: Link, D: Dispatch>(
     let _abort = AbortOnDrop(Arc::clone(&state));
     // The detection has its own task, so that new streams do not wake it.
     let mut silence = JoinSet::new();
-    if state.link.max_silence().is_some() {
+    if state.link.max_silence().is_some() && !matches!(*state.direction(), Direction::Reverse) {
         silence.spawn(close_when_silent(Arc::clone(&state)));
     }
     let mut streams = JoinSet::new();
@@ -59,7 +73,7 @@ pub async fn serve<L: Link, D: Dispatch>(
                 }
                 Err(broken) => return log_end(&state.link, &broken),
             },
-            stream = state.link.accept_uni() => match stream {
+            stream = stray_stream(&state) => match stream {
                 Ok(_) => return state.break_protocol(&WireError::Unexpected("one-way stream")),
                 Err(broken) => return log_end(&state.link, &broken),
             },
@@ -87,6 +101,17 @@ pub async fn serve<L: Link, D: Dispatch>(
             }
         }
     }
+}
+
+/// Accepts a one-way stream, unless such streams carry the responses to calls of this side.
+async fn stray_stream<L: Link, D: Dispatch>(state: &State<L, D>) -> Result<L::Recv, Broken> {
+    let mut stream = pin!(state.link.accept_uni());
+    // The lock is held during the poll, so no call can have been made before it.
+    poll_fn(|cx| match *state.direction() {
+        Direction::Unknown(_) | Direction::Forward => stream.as_mut().poll(cx),
+        Direction::Both | Direction::Reverse => Poll::Pending,
+    })
+    .await
 }
 
 /// Closes the connection of a client that is silent for too long.
@@ -166,6 +191,7 @@ async fn serve_stream<L: Link, D: Dispatch>(
     let error = match first {
         Some(Ok(Some((header, payload)))) => match header.kind {
             FrameType::Request => {
+                state.on_first_frame(None);
                 // Boxed, because the future of a lane exists for as long as the connection and would otherwise have the size of both.
                 let call = stream::serve(state, send, reader, header, payload);
                 return Box::pin(call).await;
@@ -176,7 +202,9 @@ async fn serve_stream<L: Link, D: Dispatch>(
                 drop(payload);
                 match hello {
                     Ok(hello) => {
-                        return lane::serve(state, send, reader, header.id, hello.priority).await;
+                        let priority = hello.priority;
+                        state.on_first_frame(Some(hello));
+                        return lane::serve(state, send, reader, header.id, priority).await;
                     }
                     Err(error) => ReadError::Wire(error),
                 }

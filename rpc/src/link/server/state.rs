@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::calls::{CallCount, Calls, Limits, Place};
 use crate::{
-    call::{Body, Codec, Executions, Extensions, Method, Request},
+    call::{Body, Codec, Executions, Extensions, Method, Request, Wait},
     dispatch::Dispatch,
     link::{
         budget::Budget,
@@ -24,6 +24,22 @@ use crate::{
     wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
 };
 
+/// Direction of the calls on a connection.
+#[cfg_attr(
+    not(feature = "iroh"),
+    allow(dead_code, reason = "only iroh has both directions")
+)]
+pub(crate) enum Direction {
+    /// The first frame decides. The function receives the hello, if it contains an offer.
+    Unknown(Box<dyn FnOnce(Option<Hello>) + Send>),
+    /// Only the peer calls.
+    Forward,
+    /// The peer has dialled, and takes calls too.
+    Both,
+    /// This side has dialled. Its client watches the peer.
+    Reverse,
+}
+
 /// State of one connection.
 pub(super) struct State<L: Link, D> {
     pub(super) link: L,
@@ -32,6 +48,7 @@ pub(super) struct State<L: Link, D> {
     pub(super) budget: Budget,
     pub(super) calls: Calls,
     services: Services,
+    direction: Mutex<Direction>,
     /// Send queues of the lanes that are open.
     lanes: Mutex<Vec<Weak<Outbox>>>,
     is_draining: AtomicBool,
@@ -41,7 +58,7 @@ pub(super) struct State<L: Link, D> {
 
 impl<L: Link, D: Dispatch> State<L, D> {
     pub(super) fn new(
-        link: L,
+        (link, direction): (L, Direction),
         dispatch: Arc<D>,
         services: Services,
         limits: Limits,
@@ -57,9 +74,31 @@ impl<L: Link, D: Dispatch> State<L, D> {
             limits,
             calls: Calls::new(limits, peer_calls),
             services,
+            direction: Mutex::new(direction),
             lanes: Mutex::default(),
             is_draining: AtomicBool::new(false),
             has_lost_responses: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn direction(&self) -> MutexGuard<'_, Direction> {
+        self.direction
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Handles the first frame of a stream. The lock keeps other streams from starting a handler
+    /// before the first of these frames has taken effect.
+    pub(super) fn on_first_frame(&self, hello: Option<Hello>) {
+        let offer = hello.filter(|hello| hello.max_calls > 0);
+        let known = match offer {
+            Some(_) => Direction::Both,
+            None => Direction::Forward,
+        };
+        let mut direction = self.direction();
+        match std::mem::replace(&mut *direction, known) {
+            Direction::Unknown(begin) => begin(offer),
+            before => *direction = before,
         }
     }
 
@@ -82,6 +121,8 @@ impl<L: Link, D: Dispatch> State<L, D> {
             body,
             recall: None,
             has_own_deadline: false,
+            is_nested: false,
+            wait: Wait::No,
             compression: None,
             extensions: Extensions::new(),
             executions: Executions::UNWATCHED,

@@ -7,6 +7,7 @@ use futures_util::FutureExt as _;
 use super::{config::DualConfig, counts::DualStats, failover::Failover, state::ChannelState};
 use crate::{
     call::{Codec, Delivery, Request, Response, send},
+    connectivity,
     dispatch::{BoxFuture, Channel, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
     runner::{Carry, Migration, MigrationStrategy, Prefer},
@@ -108,10 +109,15 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
 }
 
 impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
-    async fn send(&self, request: Request) -> Result<Response> {
+    async fn send(&self, mut request: Request) -> Result<Response> {
         let shared = &*self.shared;
         let route = shared.route(&request.method).await;
-        let failover = Failover::new(shared, route, request.method.clone(), self.restart_time);
+        let patience = if request.wait.take_over() {
+            Duration::MAX
+        } else {
+            self.restart_time
+        };
+        let failover = Failover::new(shared, route, request.method.clone(), patience);
         send(failover, &shared.kept_bytes, request).await
     }
 
@@ -130,6 +136,10 @@ impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
         } else {
             self.send(request).right_future()
         }
+    }
+
+    fn channel_state(&self) -> connectivity::ChannelState {
+        self.iroh().channel_state().min(self.grpc().channel_state())
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -24,13 +24,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     config::{ALPN, FAR_ALPN},
     congestion::Distance,
-    connect::IrohPeer,
+    duplex::Served,
     link::IrohLink,
     network::NetworkConfig,
+    peer::IrohPeer,
     quotas::{Quotas, Share},
 };
 use crate::{
-    call::{GRACE, Peer, Shutdown, Standing},
+    call::{GRACE, Shutdown, Standing},
     link::{self, CloseCode, Limits, Peaks, Services},
     server::Router,
     status::OneLine,
@@ -96,7 +97,7 @@ struct Inner {
     shares: Mutex<HashMap<Client, Share>>,
     /// Notifies waiting connections that a place was returned.
     place_returned: Notify,
-    peaks: Peaks,
+    peaks: Arc<Peaks>,
     drain: watch::Sender<Option<Instant>>,
     /// Number of open connections that carry calls.
     open: watch::Sender<usize>,
@@ -137,7 +138,7 @@ impl IrohServer {
             others: Vec::new(),
             shares: Mutex::default(),
             place_returned: Notify::new(),
-            peaks: Peaks::default(),
+            peaks: Arc::default(),
             drain,
             open: watch::Sender::new(0),
         }))
@@ -312,7 +313,7 @@ impl IrohServer {
     /// Serves a connection until it ends.
     async fn serve(&self, connection: Connection) {
         let key = connection.remote_id();
-        let standing = self.0.router.standing(&peer(key));
+        let standing = self.0.router.standing(&key.into());
         if standing == Some(Standing::Unknown) {
             return self.serve_unknown(connection).await;
         }
@@ -325,14 +326,8 @@ impl IrohServer {
             Err((code, reason)) => return refuse(&connection, code, &reason),
         };
         tracing::debug!(peer = %key, "a connection was opened");
-        // Guests may call only methods that are open to everyone. The hello does not tell them which others exist.
-        let services = match standing {
-            Some(Standing::Guest) => Services::default(),
-            _ => self.0.services.clone(),
-        };
-        let limits = self.0.config.connection;
         // The calls are dropped after the connection is closed, so that their streams are not reset before.
-        let mut served = pin!(self.serve_calls(&connection, services, limits, &place.share));
+        let mut served = pin!(self.serve_calls(&connection, &place.share));
         tokio::select! {
             () = &mut served => {}
             () = self.became_unknown(key, standing, &place.share) => dismiss(&connection),
@@ -347,41 +342,55 @@ impl IrohServer {
             return dismiss(&connection);
         };
         let share = self.0.quotas.share(Some(Standing::Unknown), usize::MAX);
-        let limits = Limits {
-            max_calls: UNKNOWN_PEER_CALLS,
-            ..self.0.config.connection
-        };
-        let mut served = pin!(self.serve_calls(&connection, Services::default(), limits, &share));
+        let mut served = pin!(self.serve_calls(&connection, &share));
         if timeout(UNKNOWN_PEER_TIME, &mut served).await.is_err() {
             dismiss(&connection);
         }
     }
 
-    async fn serve_calls(
-        &self,
-        connection: &Connection,
-        services: Services,
-        limits: Limits,
-        share: &Share,
-    ) {
+    async fn serve_calls(&self, connection: &Connection, share: &Share) {
+        let _open = OpenConnection::new(&self.0.open);
+        let served = self.served(share);
+        let link = IrohLink::accepted(
+            connection.clone(),
+            served.limits.max_calls,
+            self.0.max_silence,
+        );
+        served.accepted(link, self.0.drain.subscribe()).await;
+    }
+
+    /// Returns the services and limits for a server that this side has dialled.
+    pub(super) fn offered_to(&self, key: EndpointId) -> Served {
         let Inner {
             router,
-            peaks,
-            drain,
-            max_silence,
+            quotas,
+            config,
             ..
         } = &*self.0;
-        let _open = OpenConnection::new(&self.0.open);
-        link::serve(
-            IrohLink::accepted(connection.clone(), limits.max_calls, *max_silence),
-            Arc::clone(router),
-            services,
+        self.served(&quotas.share(router.standing(&key.into()), config.max_calls_per_peer))
+    }
+
+    fn served(&self, share: &Share) -> Served {
+        let (standing, mut limits) = (share.connections.standing(), self.0.config.connection);
+        if standing == Some(Standing::Unknown) {
+            limits.max_calls = UNKNOWN_PEER_CALLS;
+        }
+        Served {
+            router: Arc::clone(&self.0.router),
+            standing,
+            // Guests may call only methods that are open to everyone. The hello does not tell them which others exist.
+            services: match standing {
+                Some(Standing::Unknown | Standing::Guest) => Services::default(),
+                _ => self.0.services.clone(),
+            },
             limits,
-            Arc::clone(&share.calls),
-            peaks,
-            drain.subscribe(),
-        )
-        .await;
+            calls: Arc::clone(&share.calls),
+            peaks: Arc::clone(&self.0.peaks),
+        }
+    }
+
+    pub(crate) fn router(&self) -> &Router {
+        &self.0.router
     }
 
     /// Resolves when the peer is not known any more and has no calls in flight. Never resolves on a server that does not distinguish
@@ -392,7 +401,7 @@ impl IrohServer {
         }
         loop {
             sleep(STANDING_INTERVAL).await;
-            let standing = self.0.router.standing(&peer(key));
+            let standing = self.0.router.standing(&key.into());
             if standing == Some(Standing::Unknown) && share.calls.is_idle() {
                 return;
             }
@@ -403,7 +412,7 @@ impl IrohServer {
     async fn serve_other(&self, at: usize, connection: Connection) {
         let key = connection.remote_id();
         // The other protocol decides who may use it. Peers that are unknown to this server have places of their own.
-        let standing = self.0.router.standing(&peer(key));
+        let standing = self.0.router.standing(&key.into());
         let (_unknown, _place);
         if standing == Some(Standing::Unknown) {
             _unknown = match self.0.unknown_to_others.try_acquire() {
@@ -506,10 +515,6 @@ impl Inner {
     fn shares(&self) -> MutexGuard<'_, HashMap<Client, Share>> {
         self.shares.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn peer(key: EndpointId) -> Peer {
-    Peer::Key(*key.as_bytes())
 }
 
 fn refuse(connection: &Connection, code: CloseCode, reason: &str) {

@@ -1,22 +1,23 @@
 //! The client side: dials a peer by its key, address or ticket.
 
-use std::{fmt, net::SocketAddr, str::FromStr, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use iroh::{
-    Endpoint, EndpointAddr, EndpointId, RelayUrl,
+    Endpoint, EndpointAddr, RelayUrl,
     endpoint::{ConnectError, ConnectOptions, VarInt},
 };
-use iroh_tickets::endpoint::EndpointTicket;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
+    accept::IrohServer,
     config::{ALPN, FAR_ALPN},
     congestion::Distance,
     error::{explain_dial, is_violation},
     handle::EndpointHandle,
     link::IrohLink,
     network::NetworkConfig,
+    peer::IrohPeer,
     port::{is_local, is_own, is_refused},
     relays::is_rejection,
 };
@@ -50,6 +51,7 @@ pub struct IrohConnector {
     liveness: LivenessConfig,
     /// `None` if the endpoint may have QUIC settings of its own, which must stay in effect.
     network: Option<NetworkConfig>,
+    offer: Option<IrohServer>,
 }
 
 impl IrohConnector {
@@ -64,6 +66,7 @@ impl IrohConnector {
             endpoint,
             timeout: None,
             network: None,
+            offer: None,
             liveness: LivenessConfig::default(),
         }
     }
@@ -91,16 +94,30 @@ impl IrohConnector {
         self
     }
 
+    /// Lets the peers that this connector dials call the services of `server`, within its limits on
+    /// calls and memory. When a connection is dropped, their calls have five seconds to complete.
+    #[must_use]
+    pub fn offer(mut self, server: IrohServer) -> Self {
+        self.offer = Some(server);
+        self
+    }
+
     /// Dials a peer and returns the connection. The connection is not re-established when it ends.
     ///
     /// # Errors
     /// Returns `UNAVAILABLE` with the reason if the peer cannot be reached.
     pub async fn dial(&self, peer: impl Into<IrohPeer>) -> Result<IrohConnection> {
-        self.attempt(&peer.into().0, Duration::ZERO).await
+        self.attempt(peer.into().address(), Duration::ZERO).await
     }
 
     /// Dials a peer, and waits for the end of an outage of up to this length.
     async fn attempt(&self, address: &EndpointAddr, outage: Duration) -> Result<IrohConnection> {
+        if self.endpoint.is_orphaned() {
+            return Err(Status::failed_precondition(
+                "the runtime on which the channel was connected has ended: keep that runtime, or \
+                 connect and call in `blixard_rpc::block_on`",
+            ));
+        }
         let unreachable = |why| {
             Status::unavailable(format!("cannot reach {}: {why}", address.id)).with_not_accepted()
         };
@@ -121,14 +138,21 @@ impl IrohConnector {
                 Box::pin(self.open(address, is_direct)).await
             })
             .collect();
-        tokio::select! {
+        let link = tokio::select! {
             biased;
-            Some(link) = opened.next() => match link {
-                Ok(link) => Ok(Connection::new(link, self.liveness)),
-                Err(error) => Err(unreachable(explain_dial(&error)).with_explained_source(error)),
-            },
-            why = Box::pin(self.expired(address, &relays, outage)) => Err(unreachable(why)),
-        }
+            Some(link) = opened.next() => {
+                link.map_err(|error| unreachable(explain_dial(&error)).with_explained_source(error))?
+            }
+            why = Box::pin(self.expired(address, &relays, outage)) => return Err(unreachable(why)),
+        };
+        drop(opened);
+        let Some(server) = &self.offer else {
+            return Ok(Connection::new(link, self.liveness));
+        };
+        let connection = server.offered_to(address.id).dialled(link, self.liveness);
+        // The offer must be the first frame that the server reads.
+        connection.hello().await?;
+        Ok(connection)
     }
 
     /// Opens a connection with the settings for the distance of the peer.
@@ -229,85 +253,18 @@ impl Connect for IrohConnector {
 
     async fn connect(&self, peer: &IrohPeer) -> Result<IrohConnection> {
         let outage = OUTAGE_TIMEOUT.min(self.liveness.timeout);
-        self.attempt(&peer.0, outage).await
+        self.attempt(peer.address(), outage).await
     }
 
     async fn closed(connection: &IrohConnection) -> Status {
         connection.unfit().await
     }
-}
 
-/// Address of a peer: its key, optionally with network addresses. The key alone is sufficient if an address lookup knows the peer.
-///
-/// Can be parsed from the text of a key (`EndpointId`) or of a ticket.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct IrohPeer(EndpointAddr);
-
-impl IrohPeer {
-    /// Returns the key of the peer.
-    #[must_use]
-    pub fn id(&self) -> EndpointId {
-        self.0.id
+    fn stays_connected(&self) -> bool {
+        self.offer.is_some()
     }
 
-    /// Returns the key and the known addresses of the peer.
-    #[must_use]
-    pub fn address(&self) -> &EndpointAddr {
-        &self.0
-    }
-
-    /// Returns a ticket, which contains the key and the addresses. Other processes can dial the peer with it.
-    #[must_use]
-    pub fn ticket(&self) -> String {
-        EndpointTicket::new(self.0.clone()).to_string()
-    }
-}
-
-impl From<EndpointId> for IrohPeer {
-    fn from(id: EndpointId) -> Self {
-        Self(id.into())
-    }
-}
-
-impl From<EndpointAddr> for IrohPeer {
-    fn from(address: EndpointAddr) -> Self {
-        Self(address)
-    }
-}
-
-impl From<EndpointTicket> for IrohPeer {
-    fn from(ticket: EndpointTicket) -> Self {
-        Self(ticket.endpoint_addr().clone())
-    }
-}
-
-impl FromStr for IrohPeer {
-    type Err = Status;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let text = text.trim();
-        if let Ok(id) = text.parse::<EndpointId>() {
-            return Ok(id.into());
-        }
-        text.parse::<EndpointTicket>()
-            .map(Self::from)
-            .map_err(|error| {
-                Status::invalid_argument(format!(
-                    "{text:?} is neither a key nor a ticket of an endpoint"
-                ))
-                .with_source(error)
-            })
-    }
-}
-
-impl fmt::Debug for IrohPeer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl fmt::Display for IrohPeer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.id.fmt(f)
+    fn is_silent(connection: &IrohConnection) -> bool {
+        connection.is_silent()
     }
 }

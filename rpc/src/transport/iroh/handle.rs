@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 pub(crate) struct EndpointHandle {
     endpoint: Endpoint,
     /// The endpoint is closed when all senders are dropped.
-    _in_use: Option<mpsc::Sender<()>>,
+    in_use: Option<mpsc::Sender<()>>,
 }
 
 impl EndpointHandle {
@@ -18,7 +18,7 @@ impl EndpointHandle {
     pub(crate) const fn borrowed(endpoint: Endpoint) -> Self {
         Self {
             endpoint,
-            _in_use: None,
+            in_use: None,
         }
     }
 
@@ -33,8 +33,13 @@ impl EndpointHandle {
         });
         Self {
             endpoint,
-            _in_use: Some(in_use),
+            in_use: Some(in_use),
         }
+    }
+
+    /// Returns whether the runtime of an own endpoint has ended. The endpoint is useless then.
+    pub(super) fn is_orphaned(&self) -> bool {
+        self.in_use.as_ref().is_some_and(mpsc::Sender::is_closed)
     }
 }
 

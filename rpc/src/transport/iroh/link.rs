@@ -4,6 +4,7 @@ use std::{
     future::{Future, pending},
     net::SocketAddr,
     pin::pin,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     task::{Context, Poll},
     time::Duration,
 };
@@ -28,6 +29,7 @@ use super::{
 };
 use crate::{
     call::Peer,
+    connectivity::NetworkPath,
     link::{
         Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
         SendHalf, StreamCode,
@@ -52,6 +54,28 @@ pub struct IrohLink {
     /// Whether this side has dialled the peer at its addresses alone. Any socket of this machine can
     /// then reach the peer, without the hole that a relay helps to punch into a NAT.
     is_direct: bool,
+    /// Whether this handle carries the calls of the side that has accepted the connection.
+    is_reversed: bool,
+    shared: Arc<Shared>,
+}
+
+/// State that both directions of calls share.
+#[derive(Debug)]
+struct Shared {
+    /// Receive windows of the forward and the reverse calls. The connection has their sum, so that
+    /// neither direction can block the other.
+    windows: Mutex<[u32; 2]>,
+    /// Reason with which this side has closed the connection.
+    closed_for: OnceLock<String>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        Self {
+            windows: Mutex::new([CONNECTION_WINDOW_BYTES, 0]),
+            closed_for: OnceLock::new(),
+        }
+    }
 }
 
 impl IrohLink {
@@ -61,14 +85,15 @@ impl IrohLink {
         is_direct: bool,
     ) -> Self {
         set_windows(&connection);
-        // The server opens a stream for each response that is too large for a lane.
-        connection.set_max_concurrent_uni_streams(VarInt::from_u32(DEFAULT_MAX_CALLS));
+        allow_streams(&connection, None);
         Self {
             connection,
             endpoint: Some(endpoint),
             max_silence: Some(IDLE_TIMEOUT),
             stream_window_bytes: STREAM_WINDOW_BYTES,
             is_direct,
+            is_reversed: false,
+            shared: Arc::default(),
         }
     }
 
@@ -79,14 +104,44 @@ impl IrohLink {
         max_silence: Option<Duration>,
     ) -> Self {
         set_windows(&connection);
-        let streams = max_calls.saturating_add(LANE_STREAMS);
-        connection.set_max_concurrent_bi_streams(VarInt::from_u32(streams));
+        allow_streams(&connection, Some(max_calls));
         Self {
             connection,
             endpoint: None,
             max_silence,
-            stream_window_bytes: STREAM_WINDOW_BYTES,
+            // The client may be far.
+            stream_window_bytes: FAR_STREAM_WINDOW_BYTES,
             is_direct: false,
+            is_reversed: false,
+            shared: Arc::default(),
+        }
+    }
+
+    /// Returns the handle for calls in the other direction. `max_calls` is set if this side serves them.
+    pub(super) fn reversed(&self, max_calls: Option<u32>) -> Self {
+        allow_streams(&self.connection, max_calls);
+        let reversed = Self {
+            is_reversed: true,
+            ..self.clone()
+        };
+        reversed.make_room(0);
+        reversed
+    }
+
+    /// Returns the reason why the connection has ended.
+    pub(super) fn end_reason(&self) -> String {
+        let regular = [CloseCode::Done, CloseCode::Drained].map(|code| code as u64);
+        match (self.connection.close_reason(), self.shared.closed_for.get()) {
+            (None | Some(ConnectionError::LocallyClosed), Some(reason)) => reason.clone(),
+            (None | Some(ConnectionError::LocallyClosed), None) => {
+                "this side closed the connection".to_owned()
+            }
+            (Some(error), _) => match broken(error) {
+                Broken::Closed(code, _) if self.endpoint.is_none() && regular.contains(&code) => {
+                    "the peer closed the connection".to_owned()
+                }
+                broken => broken.to_string(),
+            },
         }
     }
 
@@ -135,14 +190,17 @@ impl Link for IrohLink {
     }
 
     fn make_room(&self, streams: usize) {
-        let bytes = match self.endpoint {
-            Some(_) => streams.saturating_mul(self.stream_window_bytes as usize),
-            // The client may be far, but may not make a server hold more bytes than a near one.
-            None => (streams * FAR_STREAM_WINDOW_BYTES as usize)
-                .min(MAX_UNREAD_STREAMS * STREAM_WINDOW_BYTES as usize),
-        };
+        let mut bytes = streams.saturating_mul(self.stream_window_bytes as usize);
+        let serves = self.endpoint.is_some() == self.is_reversed;
+        if serves {
+            // A far caller may not make this side hold more bytes than a near one.
+            bytes = bytes.min(MAX_UNREAD_STREAMS * STREAM_WINDOW_BYTES as usize);
+        }
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let window = bytes.saturating_add(CONNECTION_WINDOW_BYTES);
+        let windows = self.shared.windows.lock();
+        let mut windows = windows.unwrap_or_else(PoisonError::into_inner);
+        windows[usize::from(self.is_reversed)] = bytes.saturating_add(CONNECTION_WINDOW_BYTES);
+        let window = windows[0].saturating_add(windows[1]);
         self.connection.set_receive_window(VarInt::from_u32(window));
     }
 
@@ -157,6 +215,7 @@ impl Link for IrohLink {
     }
 
     fn close(&self, code: CloseCode, reason: &str) {
+        self.shared.closed_for.get_or_init(|| reason.to_owned());
         self.connection
             .close(VarInt::from_u32(code as u32), reason.as_bytes());
         // An endpoint whose last handle is dropped sends nothing more. The peer would then notice the end of the connection only by its
@@ -185,11 +244,28 @@ impl Link for IrohLink {
     }
 
     async fn closed(&self) -> Broken {
-        broken(self.connection.closed().await)
+        match (self.connection.closed().await, self.shared.closed_for.get()) {
+            (ConnectionError::LocallyClosed, Some(reason)) => {
+                Broken::Lost(format!("this side closed it: {reason}"))
+            }
+            (error, _) => broken(error),
+        }
     }
 
     fn peer(&self) -> Peer {
         Peer::Key(*self.connection.remote_id().as_bytes())
+    }
+
+    fn network_path(&self) -> NetworkPath {
+        let paths = self.connection.paths();
+        let selected = paths.iter().max_by_key(|path| path.is_selected());
+        match selected.as_ref().map(|path| path.remote_addr()) {
+            Some(TransportAddr::Ip(address)) => NetworkPath::Direct(*address),
+            Some(TransportAddr::Relay(relay)) => {
+                NetworkPath::Relay(relay.origin().ascii_serialization())
+            }
+            _ => NetworkPath::Other,
+        }
     }
 
     fn packets(&self) -> Packets {
@@ -319,6 +395,15 @@ impl RecvHalf for RecvStream {
 /// calls, and also the lane on which a client checks whether its server is alive.
 fn set_windows(connection: &Connection) {
     connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES));
+}
+
+/// Lets the peer open the streams of `max_calls` calls. With `None`, this side calls, and the peer
+/// opens a stream for each response that is too large for a lane.
+fn allow_streams(connection: &Connection, max_calls: Option<u32>) {
+    match max_calls.map(|calls| calls.saturating_add(LANE_STREAMS)) {
+        Some(streams) => connection.set_max_concurrent_bi_streams(streams.into()),
+        None => connection.set_max_concurrent_uni_streams(DEFAULT_MAX_CALLS.into()),
+    }
 }
 
 fn broken(error: ConnectionError) -> Broken {

@@ -19,10 +19,12 @@ mod accept;
 mod config;
 mod congestion;
 mod connect;
+mod duplex;
 mod error;
 mod handle;
 mod link;
 mod network;
+mod peer;
 mod port;
 mod quotas;
 mod relays;
@@ -38,15 +40,16 @@ pub use self::{
         transport_config,
     },
     congestion::Congestion,
-    connect::{CONNECT_TIMEOUT, IrohConnection, IrohConnector, IrohPeer},
+    connect::{CONNECT_TIMEOUT, IrohConnection, IrohConnector},
     link::IrohLink,
     network::{NetworkConfig, Reach},
+    peer::IrohPeer,
     quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
     relays::{RELAY_TIMEOUT, parse_relay},
 };
 pub(crate) use self::{error::explain_bind, handle::EndpointHandle};
 pub use crate::link::{Limits, LivenessConfig};
 pub use iroh::{
-    Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey,
+    Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey, address_lookup,
     endpoint::{Builder, presets},
 };

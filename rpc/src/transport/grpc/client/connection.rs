@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     call::{Method, Recall, Request, Response, unless_recalled},
+    connectivity::{ChannelState, NetworkPath},
     dispatch::Dispatch,
     method::Priority,
     places::{Place, Places},
@@ -68,6 +69,7 @@ struct Inner {
     places: Arc<Places>,
     oneway: Arc<OnewayCalls>,
     confirmed: Confirmed,
+    since: Instant,
     local_addr: Option<SocketAddr>,
     /// Reason why the connection accepts no new calls; `None` while it accepts calls.
     retired: watch::Receiver<Option<Status>>,
@@ -142,6 +144,7 @@ impl GrpcConnection {
             handover,
             places,
             oneway: Arc::default(),
+            since: Instant::now(),
             confirmed: Confirmed::default(),
             local_addr,
             retired,
@@ -301,6 +304,16 @@ impl Dispatch for GrpcConnection {
         } else {
             let refused = request.executions.send();
             self.call(request).inspect_err(refused).right_future()
+        }
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        match &*self.0.retired.borrow() {
+            Some(reason) => reason.to_state(),
+            None => ChannelState::Connected {
+                since: self.0.since,
+                path: NetworkPath::Other,
+            },
         }
     }
 }

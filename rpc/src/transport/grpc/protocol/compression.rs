@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use crate::{
     call::{Codec, Compression as Messages, Request, Response},
+    connectivity::ChannelState,
     dispatch::{BoxFuture, Dispatch, Layer},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
@@ -93,6 +94,10 @@ impl<D: Dispatch> Dispatch for Compressing<D> {
         self.compression.0.responses.set_arrived(false);
         request.compression = Some(Arc::clone(&self.compression.0));
         self.inner.dispatch(request)
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.inner.channel_state()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {

@@ -22,7 +22,8 @@ use tokio::time::Instant;
 
 use crate::{
     call::{
-        Body, Compression, Executions, Extensions, Method, Peer, Request, Response, check_metadata,
+        Body, Compression, Executions, Extensions, Method, Peer, Request, Response, Wait,
+        check_metadata,
     },
     codec::Codec,
     dispatch::Dispatch,
@@ -382,6 +383,8 @@ impl Head {
             body,
             recall: None,
             has_own_deadline: false,
+            is_nested: false,
+            wait: Wait::No,
             compression: None,
             extensions: Extensions::new(),
             executions: Executions::UNWATCHED,

@@ -32,6 +32,8 @@ use super::{
 };
 use crate::{
     call::{Peer, Standing},
+    peers::{Presence, Session},
+    server::Router,
     status::{Result, Status},
     transport::grpc::{admission::ClientAccounts, http2::ReceivedBody, protocol::Outbound},
 };
@@ -39,6 +41,8 @@ use crate::{
 /// State that the calls of a connection share.
 pub(crate) struct ConnectionContext {
     pub(crate) shared: Arc<ServerState>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) session: Session,
     pub(crate) peer: Peer,
     pub(crate) accounts: Arc<ClientAccounts>,
     /// Number of calls in flight.
@@ -53,10 +57,18 @@ pub(crate) struct ConnectionContext {
 }
 
 impl ConnectionContext {
-    pub(crate) fn new(shared: &Arc<ServerState>, peer: Peer) -> Self {
-        Self {
+    /// Creates the state of a connection, whose session lasts until the [`Presence`] is dropped.
+    pub(crate) fn new(shared: &Arc<ServerState>, peer: Peer) -> (Arc<Self>, Presence) {
+        let accounts = shared.accounts(&peer);
+        let (presence, router) = shared
+            .router
+            .for_connection(peer.clone(), accounts.standing);
+        presence.begin()(None);
+        let connection = Self {
+            router: Arc::new(router),
+            session: presence.session.clone(),
             shared: Arc::clone(shared),
-            accounts: shared.accounts(&peer),
+            accounts,
             peer,
             calls: AtomicUsize::new(0),
             has_large_response: AtomicBool::new(false),
@@ -64,7 +76,8 @@ impl ConnectionContext {
             #[cfg(feature = "grpc-web")]
             drains: AtomicBool::new(false),
             is_aborted: AtomicBool::new(false),
-        }
+        };
+        (Arc::new(connection), presence)
     }
 
     /// Returns whether the client may not call any method. The connection is then closed after a short time.
@@ -79,6 +92,7 @@ impl ConnectionContext {
             ConnectionShutdown::of_unknown_peer(shared.drained())
         } else {
             ConnectionShutdown::new(shared.drained(), shared.max_age, patience)
+                .ending_with(self.session.clone())
         }
     }
 
@@ -197,7 +211,7 @@ impl ConnectionContext {
                     let server = connect::Server {
                         protocol,
                         origins,
-                        router: &self.shared.router,
+                        router: &self.router,
                         options: &self.shared.options,
                         accounts: &self.accounts,
                         peer: &self.peer,
@@ -237,9 +251,7 @@ impl ConnectionContext {
             // Boxed, so that the futures of all other calls stay small.
             return Box::pin(self.answer_by_tonic(service, refusal, request)).left_future();
         }
-        let ServerState {
-            router, options, ..
-        } = &*self.shared;
+        let (router, options) = (&self.router, &self.shared.options);
         let (accounts, peer) = (Some(&*self.accounts), self.peer.clone());
         answer(&**router, options, accounts, peer, refusal, request)
             .map(|response| response.map(ResponseBody::Router))

@@ -58,7 +58,7 @@ async fn serve_calls<I>(shared: &Arc<ServerState>, io: I, peer: Peer)
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let connection = Arc::new(ConnectionContext::new(shared, peer));
+    let (connection, _presence) = ConnectionContext::new(shared, peer);
     let called = Arc::clone(&connection);
     let (activity, mut active) = watch::channel(Activity::default());
     let (latest, mut calls) = watch::channel(Weak::new());

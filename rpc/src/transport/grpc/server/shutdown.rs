@@ -2,6 +2,7 @@
 
 use std::{pin::Pin, time::Duration};
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::watch,
     time::{Instant, Sleep, sleep_until},
@@ -10,6 +11,7 @@ use tokio::{
 use crate::{
     dispatch::BoxFuture,
     link::drain_begins,
+    peers::Session,
     random::random_u64,
     transport::grpc::{config::UNKNOWN_PEER_TIME, socket::LINGER},
 };
@@ -111,6 +113,18 @@ impl ConnectionShutdown {
             drain_at: Some(Instant::now() + UNKNOWN_PEER_TIME),
             ..Self::new(server, max_age, Duration::ZERO)
         }
+    }
+
+    /// Also ends the connection, without a grace period, when the program closes its session.
+    pub(crate) fn ending_with(mut self, session: Session) -> Self {
+        let closed = Box::pin(async move {
+            session.closed().await;
+            Instant::now()
+        });
+        // `FuturesUnordered` polls each of the two only after it was woken.
+        let mut ends = FuturesUnordered::from_iter([self.server, closed]);
+        self.server = Box::pin(async move { ends.select_next_some().await });
+        self
     }
 
     /// Starts the shutdown of the connection.

@@ -67,7 +67,7 @@ impl Unary {
         mut respond: SendResponse<Chunk>,
     ) {
         let Self { head, message } = self;
-        let (router, method) = (&connection.shared.router, head.method.clone());
+        let (router, method) = (&connection.router, head.method.clone());
         let (call, refusal) = InFlight::begin(connection, method.path());
         if let Some(status) = refusal {
             let answer = ready(refused(&status).map(ResponseBody::Router));

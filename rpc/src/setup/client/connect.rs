@@ -5,24 +5,28 @@ use std::fmt;
 use futures_util::future::select;
 
 #[cfg(feature = "iroh")]
-use super::endpoint::{Identity, Sockets, bind};
+use super::settings::LocalServer;
+use super::{
+    group::Group,
+    settings::{Address, Settings, trimmed},
+};
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
-use crate::transport::grpc::{GrpcConnector, GrpcPeer};
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-use crate::{dispatch::Connect, pool::Pool};
+use crate::transport::grpc::GrpcConnector;
 use crate::{
-    dispatch::{BoxFuture, Channel},
-    pool::{PoolConfig, RESTART_TIME},
+    dispatch::{BoxFuture, Channel, Connect},
+    pool::{Pool, PoolConfig, RESTART_TIME},
     runner::{DualChannel, Prefer},
     status::{Result, Status},
 };
 #[cfg(feature = "iroh")]
 use crate::{
     link::LivenessConfig,
+    server::Router,
+    setup::endpoint::Identity,
     transport::iroh::{
-        Endpoint, EndpointHandle, IrohConnector, IrohPeer, NetworkConfig, Reach, SecretKey,
+        Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
     },
 };
 
@@ -35,6 +39,7 @@ use crate::{
 /// | `http://host:port`, `unix:path` | gRPC | `grpc` |
 /// | `https://host:port` | gRPC with TLS, which trusts the root certificates of the system | `grpc-tls` |
 /// | `dns:///host:port` | gRPC, with TLS on port 443 or with [`tls`](Connecting) | `grpc` |
+/// | several of these, separated by commas or lines | each call goes to one member of this [`Group`] | |
 ///
 /// Connections to relays and over gRPC follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 ///
@@ -70,70 +75,51 @@ pub trait ConnectClient: Sized {
 #[must_use = "nothing happens until this value is awaited"]
 pub struct Connecting<T = Channel> {
     settings: Settings,
-    wrap: fn(Channel) -> T,
+    wrap: Wrap<T>,
 }
 
-/// The part of [`Connecting`] that does not depend on the client.
 #[derive(Debug)]
-struct Settings {
-    target: String,
-    other: Option<String>,
-    is_lazy: bool,
-    pool: Option<PoolConfig>,
-    #[cfg(feature = "iroh")]
-    identity: Identity,
-    #[cfg(feature = "iroh")]
-    reach: Option<Reach>,
-    #[cfg(feature = "iroh")]
-    network: Option<NetworkConfig>,
-    #[cfg(feature = "iroh")]
-    endpoint: Option<Endpoint>,
-    #[cfg(feature = "iroh")]
-    liveness: Option<LivenessConfig>,
-    #[cfg(feature = "iroh")]
-    server: Option<LocalServer>,
-    #[cfg(feature = "grpc")]
-    grpc: Option<GrpcConnector>,
-    #[cfg(feature = "grpc-tls")]
-    tls: Option<ClientTls>,
+enum Wrap<T> {
+    Channel(fn(Channel) -> T),
+    Group(fn(Group) -> T),
 }
 
-/// Server in this process whose endpoint makes the calls.
-#[cfg(feature = "iroh")]
-#[derive(Clone, Debug)]
-pub(super) struct LocalServer {
-    pub(super) endpoint: EndpointHandle,
-    pub(super) memory: crate::transport::Memory<Channel>,
-    pub(super) pool: Pool<IrohConnector>,
-    pub(super) connector: IrohConnector,
-    pub(super) network: NetworkConfig,
+impl Group {
+    /// Connects to several servers, with the targets and the settings of [`connect`]. Connecting
+    /// succeeds as soon as one member answers.
+    ///
+    /// The first members determine the relays of the client. Set a `reach` if later members may
+    /// need others.
+    ///
+    /// # Errors
+    /// The future returns the errors of [`set`](Self::set) and of [`connect`]. A group may be empty
+    /// only if it is [`lazy`](Connecting::lazy).
+    pub fn connect(targets: impl IntoIterator<Item: fmt::Display>) -> Connecting<Self> {
+        let targets = targets.into_iter().map(|it| it.to_string()).collect();
+        Connecting {
+            settings: Settings {
+                targets,
+                ..Settings::default()
+            },
+            wrap: Wrap::Group(|group| group),
+        }
+    }
 }
 
 impl<T> Connecting<T> {
     fn new(target: &dyn fmt::Display, wrap: fn(Channel) -> T) -> Self {
-        let settings = Settings {
-            target: trimmed(target),
-            other: None,
-            pool: None,
-            is_lazy: false,
-            #[cfg(feature = "iroh")]
-            identity: Identity::New,
-            #[cfg(feature = "iroh")]
-            reach: None,
-            #[cfg(feature = "iroh")]
-            network: None,
-            #[cfg(feature = "iroh")]
-            endpoint: None,
-            #[cfg(feature = "iroh")]
-            liveness: None,
-            #[cfg(feature = "iroh")]
-            server: None,
-            #[cfg(feature = "grpc")]
-            grpc: None,
-            #[cfg(feature = "grpc-tls")]
-            tls: None,
-        };
-        Self { settings, wrap }
+        let target = trimmed(target);
+        // The path of a socket may contain a comma.
+        let is_list = !target.starts_with("unix:");
+        let targets = target.split(|c| matches!(c, '\n' | '\r') || c == ',' && is_list);
+        let targets = targets.map(str::to_owned).collect();
+        Self {
+            settings: Settings {
+                targets,
+                ..Settings::default()
+            },
+            wrap: Wrap::Channel(wrap),
+        }
     }
 
     /// Leaves the connection to the first call, so that a client can start before its server.
@@ -154,6 +140,41 @@ impl<T> Connecting<T> {
     /// Sets the limits, the retries and the back-off of the channel.
     pub fn pool(mut self, config: PoolConfig) -> Self {
         self.settings.pool = Some(config);
+        self
+    }
+
+    /// Lets the server call `services` over the same connection, as the [guide](crate::guide::peers)
+    /// describes. gRPC has no such calls.
+    ///
+    /// The channel connects at once, also if it is [`lazy`](Self::lazy). It reconnects on its own
+    /// until it is closed or dropped. Calls of the server then have five seconds to complete.
+    #[cfg(feature = "iroh")]
+    pub fn offer(self, services: impl Into<Router>) -> Self {
+        self.offer_with(IrohServer::new(services.into()))
+    }
+
+    /// [Offers](Self::offer) the services of `server`, with its limits on calls and memory.
+    #[cfg(feature = "iroh")]
+    pub fn offer_with(mut self, server: IrohServer) -> Self {
+        self.settings.offer = Some(server);
+        self
+    }
+
+    /// Finds the addresses of keys with `lookup`, instead of the public service. If the lookup
+    /// returns relays, also set a [`reach`](Self::reach) with relays.
+    #[cfg(feature = "iroh")]
+    pub fn address_lookup(mut self, lookup: impl AddressLookupBuilder) -> Self {
+        self.settings.lookups.push(|_| Ok(lookup));
+        self
+    }
+
+    /// Finds the addresses of keys among the servers that [announce](crate::setup::Serve::announce)
+    /// themselves on the local network, instead of at the public service.
+    #[cfg(feature = "mdns")]
+    pub fn local_network(mut self) -> Self {
+        self.settings
+            .lookups
+            .push(|key| crate::discovery::Lookup::new(key, None));
         self
     }
 
@@ -178,7 +199,7 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](super::load_or_create_key).
+    /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](crate::setup::load_or_create_key).
     #[cfg(feature = "iroh")]
     pub fn key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
         self.settings.identity = Identity::File(path.into());
@@ -214,7 +235,7 @@ impl<T> Connecting<T> {
     }
 
     #[cfg(feature = "iroh")]
-    pub(super) fn through(mut self, server: Option<LocalServer>) -> Self {
+    pub(crate) fn through(mut self, server: Option<LocalServer>) -> Self {
         self.settings.server = server;
         self
     }
@@ -224,20 +245,25 @@ impl Settings {
     /// Neither generic nor `async`, because each crate that connects would then compile the clients
     /// of both transports again.
     fn connect(self) -> BoxFuture<'static, Result<Channel>> {
-        Box::pin(async move { self.channel().await })
+        Box::pin(async move {
+            match &self.targets[..] {
+                [target] => self.channel(target).await,
+                _ => Ok(Group::open(self).await?.channel()),
+            }
+        })
     }
 
-    async fn channel(&self) -> Result<Channel> {
+    async fn channel(&self, target: &str) -> Result<Channel> {
         let Some(other) = &self.other else {
-            let (channel, ready) = self.open(&self.target).await?;
+            let (channel, ready) = self.open(target).await?;
             if !self.is_lazy {
                 ready.await?;
             }
             return Ok(channel);
         };
-        let (first, first_ready) = self.open(&self.target).await?;
+        let (first, first_ready) = self.open(target).await?;
         let (second, second_ready) = self.open(other).await?;
-        let dual = match (self.target.contains(':'), other.contains(':')) {
+        let dual = match (target.contains(':'), other.contains(':')) {
             (false, true) => DualChannel::preferring(Prefer::Iroh, first, second),
             (true, false) => DualChannel::preferring(Prefer::Grpc, second, first),
             _ => {
@@ -252,106 +278,37 @@ impl Settings {
         Ok(Channel::new(dual.waiting_for_restarts(RESTART_TIME)))
     }
 
-    #[cfg_attr(
-        not(any(feature = "iroh", feature = "grpc")),
-        allow(unused_variables, reason = "there is no transport")
-    )]
     async fn open(&self, target: &str) -> Result<(Channel, Ready)> {
-        let scheme = target
-            .split_once("://")
-            .map(|(scheme, _)| scheme.to_ascii_lowercase());
-        match scheme.as_deref().or_else(|| {
-            ["unix", "dns"].into_iter().find(|it| {
-                target
-                    .split_once(':')
-                    .is_some_and(|(start, _)| start == *it)
-            })
-        }) {
-            #[cfg(not(feature = "grpc-tls"))]
-            Some("https") => Err(needs_feature("an https address", "grpc-tls")),
-            #[cfg(not(feature = "grpc"))]
-            Some("http" | "dns") => Err(needs_feature("an http address", "grpc")),
-            #[cfg(not(feature = "grpc"))]
-            Some("unix") => Err(needs_feature("a Unix socket", "grpc")),
-            #[cfg(feature = "grpc-tls")]
-            Some("dns")
-                if self.tls.is_some() || self.grpc.as_ref().is_some_and(GrpcConnector::has_tls) =>
-            {
-                self.over_grpc(target.parse::<GrpcPeer>()?.with_tls(true))
+        match self.parse(target)? {
+            #[cfg(feature = "iroh")]
+            Address::Iroh(peer) => {
+                if let Some(memory) = self.in_memory(&peer) {
+                    return Ok((memory, Box::pin(async { Ok(()) })));
+                }
+                let connector = self.iroh_connector(&[&peer]).await?;
+                let pool = self
+                    .shared_pool()
+                    .cloned()
+                    .unwrap_or_else(|| self.new_pool(connector));
+                if self.has_offer() {
+                    pool.channel(peer.clone()).dial();
+                }
+                Ok(pooled(&pool, peer))
             }
             #[cfg(feature = "grpc")]
-            Some(_) => self.over_grpc(target.parse()?),
-            #[cfg(feature = "iroh")]
-            None if !target.contains(':') => {
-                let peer = target.parse().map_err(|_| malformed(target))?;
-                self.over_iroh(peer).await
+            Address::Grpc(peer) => {
+                #[cfg(feature = "iroh")]
+                if self.has_offer() && self.other.is_none() {
+                    crate::explain::warn(&format!(
+                        "{peer} cannot call the offered services over gRPC; connect with its ticket"
+                    ));
+                }
+                Ok(pooled(&self.new_pool(self.grpc_connector(&peer)?), peer))
             }
-            #[cfg(not(feature = "iroh"))]
-            None if !target.contains(':') => Err(needs_feature("a ticket or a key", "iroh")),
-            _ => Err(malformed(target)),
+            Address::Group => Err(Status::internal("a single target is no group")),
         }
     }
 
-    #[cfg(feature = "iroh")]
-    async fn over_iroh(&self, peer: IrohPeer) -> Result<(Channel, Ready)> {
-        let is_default = self.other.is_none() && self.pool.is_none() && self.liveness.is_none();
-        let connector = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
-            (Some(server), None, Identity::New, _) if server.endpoint.id() == peer.id() => {
-                let memory = Channel::new(server.memory.clone());
-                return Ok((memory, Box::pin(async { Ok(()) })));
-            }
-            (Some(server), None, Identity::New, None) if self.network.is_none() => {
-                if is_default {
-                    return Ok(pooled(&server.pool, peer));
-                }
-                server.connector.clone()
-            }
-            (Some(_), ..) => {
-                return Err(Status::invalid_argument(
-                    "a server calls with its own key and relays; use `blixard_rpc::connect` to set others",
-                ));
-            }
-            (None, Some(endpoint), Identity::New, None) => {
-                let connector = IrohConnector::new(endpoint.clone());
-                let network = self.network.clone();
-                network.into_iter().fold(connector, IrohConnector::network)
-            }
-            (None, Some(_), ..) => {
-                return Err(Status::invalid_argument(
-                    "an existing endpoint has its own key and relays; remove `key`, `key_file` and `reach`",
-                ));
-            }
-            (None, None, identity, reach) => {
-                let mut network = self.network.clone().unwrap_or_default();
-                let reach = reach.clone().or(network.reach);
-                network.reach = reach.or_else(|| Some(Reach::of(peer.address())));
-                network.liveness = self.liveness.or(network.liveness);
-                let endpoint = bind(identity.key()?, &network, Sockets::Port(0)).await?;
-                IrohConnector::with_handle(endpoint).network(network)
-            }
-        };
-        let connector = self
-            .liveness
-            .into_iter()
-            .fold(connector, IrohConnector::liveness);
-        Ok(pooled(&self.new_pool(connector), peer))
-    }
-
-    #[cfg(feature = "grpc")]
-    fn over_grpc(&self, peer: GrpcPeer) -> Result<(Channel, Ready)> {
-        let connector = self.grpc.clone().unwrap_or_default();
-        #[cfg(feature = "grpc-tls")]
-        let connector = match &self.tls {
-            Some(tls) => connector.tls(tls.clone()),
-            None if peer.is_tls() && !connector.has_tls() => {
-                connector.tls(ClientTls::system_roots()?)
-            }
-            None => connector,
-        };
-        Ok(pooled(&self.new_pool(connector), peer))
-    }
-
-    #[cfg(any(feature = "iroh", feature = "grpc"))]
     fn new_pool<C: Connect>(&self, connector: C) -> Pool<C> {
         let config = self.pool.unwrap_or_default();
         // A dual channel tries its other side first, and waits for a restart itself.
@@ -366,7 +323,6 @@ impl Settings {
 /// Connects a channel when it is awaited.
 type Ready = BoxFuture<'static, Result<()>>;
 
-#[cfg(any(feature = "iroh", feature = "grpc"))]
 fn pooled<C: Connect>(pool: &Pool<C>, peer: C::Peer) -> (Channel, Ready) {
     let pooled = pool.channel(peer);
     let channel = Channel::new(pooled.clone());
@@ -384,34 +340,16 @@ async fn either(first: Ready, second: Ready) -> Result<()> {
     })
 }
 
-fn trimmed(target: &dyn fmt::Display) -> String {
-    let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
-    target.to_string().trim_matches(is_padding).to_owned()
-}
-
-fn malformed(target: &str) -> Status {
-    // Removes credentials, so that no password appears in logs.
-    let target = target.rsplit('@').next().unwrap_or_default();
-    Status::invalid_argument(if target.starts_with("endpoint") {
-        "the ticket is incomplete or was changed; copy the whole line that the server prints"
-            .to_owned()
-    } else {
-        format!("{target:?} is not a ticket, a key, or a URL such as http://localhost:50051")
-    })
-}
-
 impl<T: 'static> IntoFuture for Connecting<T> {
     type Output = Result<T>;
     type IntoFuture = BoxFuture<'static, Result<T>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.settings.connect().await.map(self.wrap) })
+        Box::pin(async move {
+            match self.wrap {
+                Wrap::Channel(wrap) => self.settings.connect().await.map(wrap),
+                Wrap::Group(wrap) => Group::open(self.settings).await.map(wrap),
+            }
+        })
     }
-}
-
-#[cfg(not(all(feature = "iroh", feature = "grpc-tls")))]
-fn needs_feature(what: &str, feature: &str) -> Status {
-    Status::invalid_argument(format!(
-        "{what} needs the feature `{feature}`: run `cargo add blixard-rpc --features {feature}`"
-    ))
 }

@@ -1,0 +1,253 @@
+//! Finds servers on the local network, with multicast DNS. The [guide](crate::guide::groups) has
+//! an example.
+//!
+//! Every host of the network can read and forge announcements. The handshake proves the key of a
+//! server, so a forged announcement can only make that server unreachable. Relays in announcements
+//! are ignored, because a client would send its token to them.
+
+use std::{collections::BTreeMap, fmt};
+
+use futures_util::{
+    StreamExt as _, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
+use iroh::{
+    EndpointAddr, EndpointId, SecretKey,
+    address_lookup::{self, AddressLookup, EndpointData, EndpointInfo, Item},
+};
+use iroh_mdns_address_lookup::{DiscoveryEvent, MdnsAddressLookup};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    events::Events,
+    explain::warn,
+    observe::LogLimiter,
+    server::Router,
+    status::{Result, Status},
+    transport::iroh::IrohPeer,
+};
+
+/// Watches the servers that [announce](crate::setup::Serve::announce) themselves. Each event is the
+/// whole list, ordered by key. The first event comes when the first server is found.
+///
+/// `accept` decides which keys are listed. Being on the same network proves nothing, so compare the
+/// key with those that you trust. Malformed announcements are left out with a warning, and so are
+/// servers beyond [`MAX_SERVERS`].
+///
+/// # Errors
+/// Returns `UNAVAILABLE` if this host cannot use multicast.
+pub async fn discover(
+    mut accept: impl FnMut(EndpointId) -> bool + Send + 'static,
+) -> Result<Events<Vec<Announcement>>> {
+    let Lookup { mdns, .. } = Lookup::new(SecretKey::generate().public(), None)?;
+    let mut events = mdns.subscribe().await;
+    let (servers, changes) = watch::channel(BTreeMap::new());
+    // The lookup drops events that are not read at once, so a task reads them.
+    let task = AbortOnDropHandle::new(tokio::spawn(async move {
+        let warnings = LogLimiter::<60, 10>::new();
+        while let Some(event) = events.next().await {
+            servers.send_if_modified(|servers| match event {
+                DiscoveryEvent::Discovered {
+                    endpoint_info: info,
+                    ..
+                } if accept(info.endpoint_id) => {
+                    let added = add(servers, &info);
+                    if let Err(why) = &added
+                        && warnings.permit().is_some()
+                    {
+                        warn(&format!(
+                            "ignored the announcement of {}: {why}",
+                            info.endpoint_id
+                        ));
+                    }
+                    added.is_ok()
+                }
+                DiscoveryEvent::Expired { endpoint_id } => servers.remove(&endpoint_id).is_some(),
+                _ => false,
+            });
+        }
+        drop(mdns);
+    }));
+    let lists = stream::unfold((changes, task), |(mut changes, task)| async move {
+        changes.changed().await.ok()?;
+        let servers = changes.borrow_and_update().values().cloned().collect();
+        Some((servers, (changes, task)))
+    });
+    Ok(Events::new(lists))
+}
+
+/// Maximum number of servers that [`discover`] lists.
+pub const MAX_SERVERS: usize = 4096;
+
+/// A server on the local network. It is displayed as its ticket, so `connect` and `Group` accept it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Announcement {
+    /// Key and addresses.
+    pub peer: IrohPeer,
+    /// Full names of the services, as far as they fit into 240 bytes.
+    pub services: Vec<String>,
+    /// Whether the server has further services. Its reflection lists them all.
+    pub has_more: bool,
+}
+
+impl fmt::Display for Announcement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.peer.ticket())
+    }
+}
+
+fn add(
+    servers: &mut BTreeMap<EndpointId, Announcement>,
+    info: &EndpointInfo,
+) -> Result<(), String> {
+    if servers.len() >= MAX_SERVERS && !servers.contains_key(&info.endpoint_id) {
+        return Err(format!(
+            "{MAX_SERVERS} servers are listed (`MAX_SERVERS`); accept fewer keys"
+        ));
+    }
+    // The first packet of a server can lack the services.
+    let text = info.user_data().map_or(MORE, AsRef::as_ref);
+    let names = text
+        .strip_suffix(MORE)
+        .unwrap_or(text)
+        .split_terminator(',');
+    let is_name = |name: &str| {
+        !name.is_empty()
+            && name
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"._".contains(&it))
+    };
+    if !names.clone().all(is_name) {
+        return Err("its list of services is malformed".to_owned());
+    }
+    let server = Announcement {
+        peer: direct_address(info).into(),
+        services: names.map(str::to_owned).collect(),
+        has_more: text.ends_with(MORE),
+    };
+    // A ticket without addresses would make the client ask a public service.
+    if server.peer.address().is_empty() {
+        return Err("it has no address".to_owned());
+    }
+    servers.insert(info.endpoint_id, server);
+    Ok(())
+}
+
+fn direct_address(info: &EndpointInfo) -> EndpointAddr {
+    let addresses = info.ip_addrs().copied();
+    addresses.fold(info.endpoint_id.into(), EndpointAddr::with_ip_addr)
+}
+
+/// Finds the addresses of keys on the local network, and optionally announces a server.
+#[derive(Debug)]
+pub(crate) struct Lookup {
+    mdns: MdnsAddressLookup,
+    services: Option<String>,
+}
+
+impl Lookup {
+    pub(crate) fn new(key: EndpointId, announced: Option<&Router>) -> Result<Self> {
+        let builder = MdnsAddressLookup::builder().service_name("blixard");
+        let mdns = builder.advertise(announced.is_some()).build(key).map_err(|error| {
+            Status::unavailable(format!(
+                "cannot use multicast DNS, which needs a network with a default route and UDP port \
+                 5353: {error:#}"
+            ))
+        })?;
+        let services = announced.map(|router| list(router.services().map(|it| it.name)));
+        Ok(Self { mdns, services })
+    }
+}
+
+impl AddressLookup for Lookup {
+    /// The services are added here, because the endpoint would also publish them to other lookups.
+    fn publish(&self, data: &EndpointData) {
+        let addresses: std::collections::BTreeSet<_> = data.ip_addrs().copied().collect();
+        let mut data = EndpointData::from(addresses);
+        data.set_user_data(self.services.as_ref().and_then(|it| it.parse().ok()));
+        self.mdns.publish(&data);
+    }
+
+    fn resolve(
+        &self,
+        key: EndpointId,
+    ) -> Option<BoxStream<'static, Result<Item, address_lookup::Error>>> {
+        let direct =
+            |item: Item| Item::new(direct_address(item.endpoint_info()).into(), "mdns", None);
+        Some(self.mdns.resolve(key)?.map_ok(direct).boxed())
+    }
+}
+
+/// Lists the services for an announcement, each followed by a comma.
+fn list<'a>(services: impl Iterator<Item = &'a str>) -> String {
+    let (mut text, mut end) = (String::new(), "");
+    for name in services.filter(|name| !name.starts_with("grpc.reflection.")) {
+        if text.len() + name.len() < MAX_LIST_BYTES {
+            text = text + name + ",";
+        } else {
+            end = MORE;
+        }
+    }
+    text + end
+}
+
+/// A string in a TXT record has at most 255 bytes, including its name.
+const MAX_LIST_BYTES: usize = 240;
+
+/// End of a list that is incomplete.
+const MORE: &str = "+";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn announced(services: &str) -> EndpointInfo {
+        let address = EndpointAddr::new(SecretKey::generate().public())
+            .with_ip_addr(([127, 0, 0, 1], 1).into())
+            .with_relay_url("https://relay.invalid".parse().unwrap());
+        EndpointInfo::from(address).with_user_data(services.parse().ok())
+    }
+
+    fn read(services: &str) -> Result<Announcement, String> {
+        let mut servers = BTreeMap::new();
+        add(&mut servers, &announced(services)).map(|()| servers.pop_first().unwrap().1)
+    }
+
+    #[test]
+    fn a_long_list_is_cut_between_names_and_relays_are_left_out() {
+        let names: Vec<_> = (10..99).map(|it| format!("demo.v1.S{it}")).collect();
+        for (count, listed) in [(0, 0), (2, 2), (20, 20), (21, 20)] {
+            let server = read(&list(names[..count].iter().map(String::as_str))).unwrap();
+            assert_eq!(server.services, names[..listed]);
+            assert_eq!(server.has_more, listed < count);
+            assert_eq!(server.peer.address().relay_urls().count(), 0);
+        }
+    }
+
+    #[test]
+    fn malformed_lists_are_refused() {
+        for services in [",", "a,,b", "a b,", "\u{1b}[2J,", "a\n,", "++"] {
+            assert!(
+                read(services).unwrap_err().contains("malformed"),
+                "{services:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_full_list_takes_only_updates() {
+        let (mut servers, first) = (BTreeMap::new(), announced("a,"));
+        add(&mut servers, &first).unwrap();
+        for _ in 1..MAX_SERVERS {
+            add(&mut servers, &announced("a,")).unwrap();
+        }
+        assert!(
+            add(&mut servers, &announced("a,"))
+                .unwrap_err()
+                .contains("MAX_SERVERS")
+        );
+        add(&mut servers, &first).unwrap();
+    }
+}

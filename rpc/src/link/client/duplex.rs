@@ -1,0 +1,63 @@
+//! [`Duplex`]: the part of a calling side that exists only if the peer calls too.
+//!
+//! # Nested calls at the limit
+//! A handler may call its caller, whose handler calls back. If outer calls hold all places, the
+//! inner calls would wait for them for ever. Calls that are known to come from a handler therefore
+//! have [`NESTED_CALLS`] further places. That does not cover deeper chains, or handlers that hide
+//! their context. A call thus also gives up if its queue stands still for [`STALL_TIMEOUT`] while
+//! this side handles calls of the peer.
+
+use std::{
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use crate::{
+    link::{io::Link, server::CallCount, services::Services, silence::while_heard},
+    places::Places,
+};
+
+/// State of a connection with calls in both directions.
+pub(super) struct Duplex {
+    /// Limit on calls and services for the hello. `None` on the side that has accepted the connection.
+    pub(super) offer: Option<(u32, Services)>,
+    /// Calls of the peer that this side handles.
+    pub(super) served: Arc<CallCount>,
+    pub(super) nested: Places,
+    /// Number of waiting calls that have received a common place, and a nested place.
+    pub(super) grants: [AtomicU64; 2],
+}
+
+impl Duplex {
+    pub(super) fn new(offer: Option<(u32, Services)>, served: Arc<CallCount>) -> Box<Self> {
+        Box::new(Self {
+            offer,
+            served,
+            nested: Places::new(NESTED_CALLS),
+            grants: Default::default(),
+        })
+    }
+
+    /// Resolves when a waiting call may be part of a deadlock.
+    pub(super) async fn stalled(&self, is_nested: bool, link: &impl Link) {
+        let queues = &self.grants[..=usize::from(is_nested)];
+        let grants = || queues.iter().map(|it| it.load(Relaxed)).sum::<u64>();
+        loop {
+            let before = grants();
+            // An outage is no deadlock.
+            while_heard(link, STALL_TIMEOUT, pending::<()>()).await;
+            if grants() == before && !self.served.is_idle() {
+                return;
+            }
+        }
+    }
+}
+
+/// Number of places for nested calls. A server accepts these calls and their streams above its limit.
+const NESTED_CALLS: usize = 16;
+
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,0 +1,138 @@
+//! [`Answers`]: the results of one call to many peers.
+
+use std::{
+    fmt,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use futures_util::{FutureExt as _, Stream, StreamExt, stream::FuturesUnordered};
+
+use crate::{
+    dispatch::{BoxFuture, Channel},
+    status::{Result, Status},
+};
+
+/// The results of one call to many members, in the order of their arrival. `M` names a member.
+///
+/// The calls run while this value is polled, 256 at a time by default. Dropping it cancels the
+/// calls in flight, and omits the others.
+#[must_use = "no member is called until the answers are read"]
+pub struct Answers<'a, M, T, E = Status> {
+    unsent: Box<dyn ExactSizeIterator<Item = Call<'a, M, T, E>> + Send + 'a>,
+    in_flight: FuturesUnordered<Call<'a, M, T, E>>,
+    concurrency: usize,
+}
+
+type Call<'a, M, T, E> = BoxFuture<'a, (M, Result<T, E>)>;
+
+impl<'a, M: Send + 'a, T, E> Answers<'a, M, T, E> {
+    /// Runs `call` with the channel of each member. Use it to call a selection of peers.
+    pub fn new<F>(
+        members: impl IntoIterator<Item = (M, Channel)>,
+        mut call: impl FnMut(Channel) -> F + Send + 'a,
+    ) -> Self
+    where
+        F: Future<Output = Result<T, E>> + Send + 'a,
+    {
+        let members = Vec::from_iter(members).into_iter();
+        let calls =
+            members.map(move |(member, channel)| call(channel).map(|it| (member, it)).boxed());
+        Self {
+            unsent: Box::new(calls),
+            in_flight: FuturesUnordered::new(),
+            concurrency: CONCURRENCY,
+        }
+    }
+}
+
+impl<M, T, E> Answers<'_, M, T, E> {
+    /// Sets the maximum number of calls in flight. Zero counts as one.
+    pub fn concurrency(mut self, max: usize) -> Self {
+        self.concurrency = max.max(1);
+        self
+    }
+
+    /// Returns the number of results that were not read yet.
+    #[must_use]
+    pub fn remaining(&self) -> usize {
+        self.unsent.len() + self.in_flight.len()
+    }
+
+    /// Waits for the next result. Returns `None` after the last one.
+    ///
+    /// # Cancel safety
+    /// No result is lost if the future is dropped.
+    pub async fn next(&mut self) -> Option<(M, Result<T, E>)> {
+        StreamExt::next(self).await
+    }
+
+    /// Waits for all remaining results.
+    pub async fn collect(self) -> Vec<(M, Result<T, E>)> {
+        StreamExt::collect(self).await
+    }
+}
+
+impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
+    /// Waits for the first successful answer.
+    ///
+    /// # Errors
+    /// Fails like a [`quorum`](Self::quorum) of one.
+    pub async fn first(&mut self) -> Result<(M, T)> {
+        Ok(self.quorum(1).await?.remove(0))
+    }
+
+    /// Waits for `count` successful answers. The other results can be read afterwards.
+    ///
+    /// # Errors
+    /// Fails as soon as too few members remain, with the code and the reason of the last failure.
+    /// If there are fewer members than `count`, returns `UNAVAILABLE` without calling any.
+    pub async fn quorum(&mut self, count: usize) -> Result<Vec<(M, T)>> {
+        let (members, mut answers) = (self.remaining(), Vec::new());
+        if members < count {
+            return Err(Status::unavailable(format!(
+                "too few members: {count} must answer, but the group has {members}"
+            )));
+        }
+        while answers.len() < count
+            && let Some((member, result)) = self.next().await
+        {
+            match result.map_err(Into::<Status>::into) {
+                Ok(answer) => answers.push((member, answer)),
+                Err(last) if answers.len() + self.remaining() < count => {
+                    let message = format!(
+                        "{count} of {members} members must answer, but {} failed; the last one, \
+                         {member}: {}",
+                        members - count + 1,
+                        last.message()
+                    );
+                    return Err(Status::new(last.code(), message).with_source(last));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(answers)
+    }
+}
+
+impl<M, T, E> Stream for Answers<'_, M, T, E> {
+    type Item = (M, Result<T, E>);
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        let room = this.concurrency.saturating_sub(this.in_flight.len());
+        this.in_flight.extend(this.unsent.by_ref().take(room));
+        this.in_flight.poll_next_unpin(cx)
+    }
+}
+
+impl<M, T, E> fmt::Debug for Answers<'_, M, T, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Answers")
+            .field("remaining", &self.remaining())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Default number of calls in flight. All members of a `Group` are then called at once.
+const CONCURRENCY: usize = 256;

@@ -1,0 +1,96 @@
+//! Calls to connected peers by their identity, on whichever connection they have at the time.
+
+use std::{future::ready, sync::Arc, time::Duration};
+
+use super::{answers::Answers, registry::ConnectedPeers};
+use crate::{
+    call::{Codec, Peer, Policy, Request, Response, Wait, send},
+    code::Code,
+    connectivity::ChannelState,
+    dispatch::{BoxFuture, Channel, Dispatch},
+    method::ServiceDescriptor,
+    status::{Result, Status},
+};
+
+impl ConnectedPeers {
+    /// Returns a channel to the services that a peer offers. Each call uses the newest connection
+    /// of the peer, so the channel stays valid when the peer reconnects.
+    ///
+    /// While the peer is not connected, calls fail with `UNAVAILABLE`, unless they
+    /// [wait](crate::CallOptions::wait_for_server).
+    pub fn channel(&self, peer: impl Into<Peer>) -> Channel {
+        Channel::new(ByKey {
+            peers: self.clone(),
+            peer: peer.into(),
+        })
+    }
+
+    /// Calls each connected peer that offers services once. See [`Answers`].
+    pub fn call_all<'a, T, E, F>(
+        &self,
+        call: impl FnMut(Channel) -> F + Send + 'a,
+    ) -> Answers<'a, Peer, T, E>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'a,
+    {
+        let peers = self.callable().into_iter();
+        Answers::new(peers.map(|peer| (peer.clone(), self.channel(peer))), call)
+    }
+}
+
+struct ByKey {
+    peers: ConnectedPeers,
+    peer: Peer,
+}
+
+impl ByKey {
+    fn current(&self) -> Result<Channel> {
+        let session = self.peers.newest(&self.peer).ok_or_else(|| {
+            Status::unavailable(format!("the peer {} is not connected", self.peer))
+                .with_not_accepted()
+        });
+        session?.offered()
+    }
+
+    fn call(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
+        match self.current() {
+            Ok(channel) => channel.owned(request),
+            Err(status) => Box::pin(ready(Err(status))),
+        }
+    }
+}
+
+impl Dispatch for ByKey {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        self.dispatch_boxed(request)
+    }
+
+    fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
+        if request.wait.take_over() {
+            return Box::pin(async move { send(self, &Arc::default(), request).await });
+        }
+        self.call(request)
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        let channel = self.current();
+        channel.map_or(Codec::Protobuf, |it| it.codec(service))
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        let channel = self.current();
+        channel.map_or_else(|it| it.to_state(), |it| it.state())
+    }
+}
+
+/// The attempts of a call that waits for its peer.
+impl Policy for &ByKey {
+    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
+        let check = request.executions.watch();
+        self.call(request).await.map_err(check)
+    }
+
+    async fn failed(&mut self, status: &Status) -> Option<Duration> {
+        (status.code() == Code::Unavailable && !status.was_accepted()).then_some(Wait::PAUSE)
+    }
+}

@@ -1,0 +1,225 @@
+//! [`ConnectedPeers`]: the open connections of a server, and their events.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+};
+
+use futures_util::{StreamExt as _, stream};
+use tokio::sync::broadcast::{self, error::RecvError};
+
+use super::session::{Offer, Session};
+use crate::{
+    call::{Peer, Standing},
+    events::Events,
+    status::Status,
+};
+
+/// The peers that are connected to a server, on all its transports. Clones share the list.
+///
+/// `server.peers()` returns the list of a running server. If handlers need it, create it first and
+/// pass it to [`Router::peers`](crate::Router::peers).
+///
+/// Everyone who can connect is listed, and receives [`call_all`](Self::call_all) if it offers
+/// services. [`Authorize`](crate::middleware::Authorize) checks only the calls of a peer. Use
+/// [`only`](Self::only) to leave strangers out. A server with roles lists only peers with a role.
+#[derive(Clone, Default)]
+pub struct ConnectedPeers {
+    state: Arc<RwLock<State>>,
+    only: Option<Arc<Filter>>,
+}
+
+type Filter = dyn Fn(&Peer) -> bool + Send + Sync;
+
+#[derive(Default)]
+struct State {
+    /// The sessions of each peer, oldest first.
+    sessions: HashMap<Peer, Vec<Session>>,
+    /// Created for the first listener, because it allocates its whole buffer. Events are sent under
+    /// the lock, so that they agree with the list.
+    events: Option<broadcast::Sender<PeerEvent>>,
+}
+
+/// A change of [`ConnectedPeers`]. A peer can have several connections, each with its own events: after a
+/// crash, its new connection may begin before the old one has ended.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum PeerEvent {
+    /// A peer has connected.
+    Connected(Session),
+    /// A connection has ended, for this reason.
+    Disconnected(Session, Status),
+    /// The listener was too slow, and has missed this number of events. A new stream of
+    /// [`ConnectedPeers::events`] begins with the current connections.
+    Missed(u64),
+}
+
+/// Number of events by which a listener may lag before it gets [`PeerEvent::Missed`].
+pub const MAX_UNREAD_EVENTS: usize = 16_384;
+
+impl ConnectedPeers {
+    /// Creates an empty list.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Creates a list of those peers that `accept` accepts when they connect. Others are still
+    /// served.
+    pub fn only(accept: impl Fn(&Peer) -> bool + Send + Sync + 'static) -> Self {
+        Self {
+            only: Some(Arc::new(accept)),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the number of peers. A peer with several connections counts once.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.read().sessions.len()
+    }
+
+    /// Returns whether no peer is connected.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the open connections, in no particular order.
+    #[must_use]
+    pub fn sessions(&self) -> Vec<Session> {
+        self.read().all()
+    }
+
+    /// Returns the changes of the list. The stream begins with a [`PeerEvent::Connected`] for each
+    /// connection that is open now.
+    pub fn events(&self) -> Events<PeerEvent> {
+        let mut state = self.write();
+        let open = stream::iter(state.all()).map(PeerEvent::Connected);
+        let sender = || broadcast::Sender::new(MAX_UNREAD_EVENTS);
+        let receiver = state.events.get_or_insert_with(sender).subscribe();
+        let later = stream::unfold(receiver, |mut receiver| async move {
+            match receiver.recv().await {
+                Ok(event) => Some((event, receiver)),
+                Err(RecvError::Lagged(count)) => Some((PeerEvent::Missed(count), receiver)),
+                Err(RecvError::Closed) => None,
+            }
+        });
+        Events::new(open.chain(later))
+    }
+
+    /// [Closes](Session::close) all connections of a peer, and returns their number.
+    pub fn close(&self, peer: impl Into<Peer>, reason: &str) -> usize {
+        let sessions = self.read().sessions.get(&peer.into()).cloned();
+        let sessions = sessions.unwrap_or_default();
+        sessions.iter().for_each(|session| session.close(reason));
+        sessions.len()
+    }
+
+    /// Returns the newest connection of a peer, preferably one that can be called.
+    pub(super) fn newest(&self, peer: &Peer) -> Option<Session> {
+        let state = self.read();
+        match &state.sessions.get(peer)?[..] {
+            [only] => Some(only.clone()),
+            all => all.iter().max_by_key(|it| it.is_callable()).cloned(),
+        }
+    }
+
+    pub(super) fn callable(&self) -> Vec<Peer> {
+        let state = self.read();
+        let all = state.sessions.iter();
+        all.filter(|(_, sessions)| sessions.iter().any(Session::is_callable))
+            .map(|(peer, _)| peer.clone())
+            .collect()
+    }
+
+    fn add(&self, session: &Session, offer: Option<Offer>) {
+        let this = self.clone();
+        let unlist = Box::new(move |session: &Session, reason| this.remove(session, reason));
+        let mut state = self.write();
+        if session.begin(offer, Some(unlist)) {
+            let sessions = state.sessions.entry(session.peer().clone());
+            sessions.or_default().push(session.clone());
+            state.send(PeerEvent::Connected(session.clone()));
+        }
+    }
+
+    fn remove(&self, session: &Session, reason: Status) {
+        let mut state = self.write();
+        if let Some(sessions) = state.sessions.get_mut(session.peer()) {
+            sessions.retain(|other| other != session);
+            if sessions.is_empty() {
+                state.sessions.remove(session.peer());
+            }
+        }
+        state.send(PeerEvent::Disconnected(session.clone(), reason));
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for ConnectedPeers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConnectedPeers")
+            .field("connected", &self.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl State {
+    fn all(&self) -> Vec<Session> {
+        self.sessions.values().flatten().cloned().collect()
+    }
+
+    fn send(&self, event: PeerEvent) {
+        if let Some(events) = &self.events {
+            // Fails if nobody listens.
+            let _ = events.send(event);
+        }
+    }
+}
+
+/// The transport's handle of a session. Dropping it ends the session.
+pub(crate) struct Presence {
+    pub(crate) session: Session,
+    peers: Option<ConnectedPeers>,
+}
+
+impl Presence {
+    pub(crate) fn new(
+        peer: Peer,
+        standing: Option<Standing>,
+        peers: Option<&ConnectedPeers>,
+    ) -> Self {
+        let is_listed = |peers: &&ConnectedPeers| {
+            standing.is_none_or(|it| it >= Standing::Member)
+                && peers.only.as_ref().is_none_or(|accept| accept(&peer))
+        };
+        Self {
+            peers: peers.filter(is_listed).cloned(),
+            session: Session::new(peer),
+        }
+    }
+
+    /// Returns the function that lists the session, once the offer of its peer is known.
+    pub(crate) fn begin(&self) -> impl FnOnce(Option<Offer>) + Send + use<> {
+        let (session, peers) = (self.session.clone(), self.peers.clone());
+        move |offer| match peers {
+            Some(peers) => peers.add(&session, offer),
+            None => _ = session.begin(offer, None),
+        }
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        self.session.close("the connection was closed");
+    }
+}

@@ -1,0 +1,278 @@
+//! [`Session`]: one connection, as the side that serves calls sees it.
+
+use std::{
+    any::Any,
+    fmt,
+    future::ready,
+    mem,
+    panic::RefUnwindSafe,
+    sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError},
+};
+
+use tokio::sync::Notify;
+
+use crate::{
+    call::{Codec, Context, Peer, Request, Response},
+    connectivity::ChannelState,
+    dispatch::{BoxFuture, Channel, Dispatch},
+    method::ServiceDescriptor,
+    status::{OneLine, Result, Status},
+};
+
+/// One connection of a peer, with the values that handlers keep for it. Clones share the session.
+///
+/// Handlers get it from [`Context::session`], layers from `request.extension::<Session>()`, and
+/// other code from [`ConnectedPeers`](super::ConnectedPeers). A client that reconnects has a new session. All clients
+/// behind a proxy share the sessions of that proxy.
+#[derive(Clone)]
+pub struct Session(Arc<Inner>);
+
+struct Inner {
+    peer: Peer,
+    /// Empty after the end, so that a clone of the session keeps nothing alive.
+    state: Mutex<State>,
+    /// Set under the lock of `state`.
+    ended: OnceLock<Status>,
+    on_end: Notify,
+}
+
+// `Memory` had this auto trait in the release. The status is written once.
+impl RefUnwindSafe for Inner {}
+
+#[derive(Default)]
+struct State {
+    values: Vec<Arc<dyn Any + Send + Sync>>,
+    offer: Option<Arc<LazyLock<Channel, Offer>>>,
+    unlist: Option<Unlist>,
+}
+
+/// Opens the channel to the services of a peer. A peer that is never called then costs no tasks.
+pub(crate) type Offer = Box<dyn FnOnce() -> Channel + Send>;
+
+type Unlist = Box<dyn FnOnce(&Session, Status) + Send>;
+
+impl Session {
+    pub(super) fn new(peer: Peer) -> Self {
+        Self(Arc::new(Inner {
+            peer,
+            state: Mutex::default(),
+            ended: OnceLock::new(),
+            on_end: Notify::new(),
+        }))
+    }
+
+    /// Returns the identity of the peer.
+    #[must_use]
+    #[inline]
+    pub fn peer(&self) -> &Peer {
+        &self.0.peer
+    }
+
+    /// Returns whether the connection is open and its peer offers services.
+    #[must_use]
+    pub fn is_callable(&self) -> bool {
+        self.lock().offer.is_some()
+    }
+
+    /// Returns a channel to the services that the peer offers on this connection.
+    ///
+    /// Its calls fail with `FAILED_PRECONDITION` if the peer offers none, and with `UNAVAILABLE`
+    /// after the connection has ended. Closing the channel leaves the connection open.
+    #[must_use]
+    pub fn channel(&self) -> Channel {
+        Reverse::channel(Ok(self), false)
+    }
+
+    /// Keeps a value until the connection ends. It replaces an earlier value of the same type.
+    pub fn set<T: Any + Send + Sync>(&self, value: T) {
+        let mut state = self.lock();
+        let replaced = state.take::<T>();
+        if self.0.ended.get().is_none() {
+            state.values.push(Arc::new(value));
+        }
+        // The destructor of a value may use the session.
+        drop(state);
+        drop(replaced);
+    }
+
+    /// Returns the value of this type.
+    #[must_use]
+    pub fn get<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        let value = self.lock().values.iter().find(|it| it.is::<T>()).cloned();
+        value?.downcast().ok()
+    }
+
+    /// Removes the value of this type, and returns it.
+    pub fn remove<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.lock().take()
+    }
+
+    /// Closes the connection. Over iroh, the peer learns the reason. It may connect again.
+    ///
+    /// Calls in flight fail with `UNAVAILABLE`. In memory they continue, and only further calls fail.
+    pub fn close(&self, reason: &str) {
+        self.end(Status::unavailable(reason));
+    }
+
+    /// Waits until the connection has ended, and returns the reason.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn closed(&self) -> Status {
+        loop {
+            // Created before the check, so that no notification is missed.
+            let ended = self.0.on_end.notified();
+            if let Some(reason) = self.0.ended.get() {
+                return reason.clone();
+            }
+            ended.await;
+        }
+    }
+
+    /// Checks that the connection takes calls.
+    #[inline]
+    pub(crate) fn check_open(&self) -> Result<()> {
+        let ended = self.0.ended.get();
+        ended.map_or(Ok(()), |reason| Err(self.refusal(reason)))
+    }
+
+    #[cold]
+    fn refusal(&self, reason: &Status) -> Status {
+        let (peer, reason) = (self.peer(), OneLine(reason.message()));
+        Status::unavailable(format!("the connection of {peer} has ended: {reason}"))
+            .with_not_accepted()
+    }
+
+    pub(super) fn begin(&self, offer: Option<Offer>, unlist: Option<Unlist>) -> bool {
+        let mut state = self.lock();
+        let is_open = self.0.ended.get().is_none();
+        if is_open {
+            state.offer = offer.map(|it| Arc::new(LazyLock::new(it)));
+            state.unlist = unlist;
+        }
+        is_open
+    }
+
+    /// Ends the session. The first reason counts.
+    pub(crate) fn end(&self, reason: Status) {
+        let State { values, unlist, .. } = {
+            let mut state = self.lock();
+            let _ = self.0.ended.set(reason.clone());
+            mem::take(&mut *state)
+        };
+        self.0.on_end.notify_waiters();
+        if let Some(unlist) = unlist {
+            unlist(self, reason);
+        }
+        drop(values);
+    }
+
+    /// Returns the channel of the transport.
+    pub(super) fn offered(&self) -> Result<Channel> {
+        let offer = self.lock().offer.clone();
+        if let Some(offer) = offer {
+            return Ok(Channel::clone(&offer));
+        }
+        self.check_open()?;
+        let why = match self.peer() {
+            Peer::Key(_) => {
+                "it offers no services; it must connect with `connect(..).offer(..)`, which \
+                 earlier releases do not have"
+            }
+            Peer::Memory => "it offers no services; add them with `Memory::offer`",
+            _ => "it uses gRPC, which has no calls to clients; it must connect over iroh",
+        };
+        let message = format!("the peer {} cannot be called: {why}", self.peer());
+        Err(Status::failed_precondition(message).with_not_accepted())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Sessions are equal if they belong to the same connection.
+impl PartialEq for Session {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Session {}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Session({})", self.peer())
+    }
+}
+
+impl State {
+    fn take<T: Any + Send + Sync>(&mut self) -> Option<Arc<T>> {
+        let at = self.values.iter().position(|it| it.is::<T>())?;
+        self.values.swap_remove(at).downcast().ok()
+    }
+}
+
+impl Context {
+    /// Returns the connection on which the call has arrived.
+    ///
+    /// # Errors
+    /// Returns `FAILED_PRECONDITION` if no transport of this crate has received the call, such as
+    /// in tonic's server.
+    pub fn session(&self) -> Result<&Session> {
+        self.extension().ok_or_else(|| {
+            Status::failed_precondition(
+                "the connection of this call is unknown, because neither `serve` nor `Memory` \
+                 has received the call",
+            )
+        })
+    }
+
+    /// Returns a channel to the services that the caller offers, like [`Session::channel`].
+    ///
+    /// Use `client.with(cx)` to pass on the deadline and the trace.
+    #[must_use]
+    pub fn caller(&self) -> Channel {
+        Reverse::channel(self.session(), true)
+    }
+}
+
+/// Calls to the peer of one session.
+struct Reverse {
+    offered: Result<(Session, Channel)>,
+    is_nested: bool,
+}
+
+impl Reverse {
+    fn channel(session: Result<&Session>, is_nested: bool) -> Channel {
+        let offered = session.and_then(|it| Ok((it.clone(), it.offered()?)));
+        Channel::new(Self { offered, is_nested })
+    }
+
+    fn open(&self) -> Result<&Channel> {
+        let (session, channel) = self.offered.as_ref().map_err(Status::clone)?;
+        session.check_open().map(|()| channel)
+    }
+}
+
+impl Dispatch for Reverse {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        self.dispatch_boxed(request)
+    }
+
+    fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
+        request.is_nested |= self.is_nested;
+        match self.open() {
+            Ok(channel) => channel.dispatch_boxed(request),
+            Err(status) => Box::pin(ready(Err(status.with_not_accepted()))),
+        }
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        self.open().map_or(Codec::Protobuf, |it| it.codec(service))
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.open().map_or_else(|it| it.to_state(), Channel::state)
+    }
+}

@@ -1,0 +1,276 @@
+//! [`Settings`] of a client, and the connectors that follow from them.
+
+use std::fmt;
+
+#[cfg(feature = "grpc-tls")]
+use crate::transport::grpc::ClientTls;
+#[cfg(feature = "grpc")]
+use crate::transport::grpc::{GrpcConnector, GrpcPeer};
+#[cfg(feature = "iroh")]
+use crate::{
+    dispatch::Channel,
+    link::LivenessConfig,
+    pool::Pool,
+    setup::endpoint::{Identity, Lookups, Sockets, bind},
+    transport::{
+        Memory,
+        iroh::{
+            Endpoint, EndpointHandle, IrohConnector, IrohPeer, IrohServer, NetworkConfig, Reach,
+        },
+    },
+};
+use crate::{
+    pool::PoolConfig,
+    status::{Result, Status},
+};
+
+/// The part of `Connecting` that does not depend on the client.
+#[derive(Debug, Default)]
+pub(super) struct Settings {
+    pub(super) targets: Vec<String>,
+    pub(super) other: Option<String>,
+    pub(super) is_lazy: bool,
+    pub(super) pool: Option<PoolConfig>,
+    #[cfg(feature = "iroh")]
+    pub(super) identity: Identity,
+    #[cfg(feature = "iroh")]
+    pub(super) reach: Option<Reach>,
+    #[cfg(feature = "iroh")]
+    pub(super) network: Option<NetworkConfig>,
+    #[cfg(feature = "iroh")]
+    pub(super) endpoint: Option<Endpoint>,
+    #[cfg(feature = "iroh")]
+    pub(super) liveness: Option<LivenessConfig>,
+    #[cfg(feature = "iroh")]
+    pub(super) server: Option<LocalServer>,
+    #[cfg(feature = "iroh")]
+    pub(super) offer: Option<IrohServer>,
+    #[cfg(feature = "iroh")]
+    pub(super) lookups: Lookups,
+    #[cfg(feature = "grpc")]
+    pub(super) grpc: Option<GrpcConnector>,
+    #[cfg(feature = "grpc-tls")]
+    pub(super) tls: Option<ClientTls>,
+}
+
+/// Server in this process whose endpoint makes the calls.
+#[cfg(feature = "iroh")]
+#[derive(Clone, Debug)]
+pub(crate) struct LocalServer {
+    pub(crate) endpoint: EndpointHandle,
+    pub(crate) services: Channel,
+    pub(crate) peers: crate::peers::ConnectedPeers,
+    pub(crate) pool: Pool<IrohConnector>,
+    pub(crate) connector: IrohConnector,
+    pub(crate) network: NetworkConfig,
+}
+
+/// A parsed target.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Address {
+    #[cfg(feature = "iroh")]
+    Iroh(IrohPeer),
+    #[cfg(feature = "grpc")]
+    Grpc(GrpcPeer),
+    Group,
+}
+
+#[cfg(feature = "iroh")]
+impl Address {
+    pub(super) const fn iroh(&self) -> Option<&IrohPeer> {
+        match self {
+            Self::Iroh(peer) => Some(peer),
+            _ => None,
+        }
+    }
+}
+
+/// Shows the key or the URL, for messages.
+impl fmt::Debug for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            #[cfg(feature = "iroh")]
+            Self::Iroh(peer) => peer.fmt(f),
+            #[cfg(feature = "grpc")]
+            Self::Grpc(peer) => peer.fmt(f),
+            Self::Group => f.write_str("any member of the group"),
+        }
+    }
+}
+
+impl Settings {
+    pub(super) fn parse(&self, target: &str) -> Result<Address> {
+        let scheme = target
+            .split_once("://")
+            .map(|(scheme, _)| scheme.to_ascii_lowercase());
+        match scheme.as_deref().or_else(|| {
+            ["unix", "dns"].into_iter().find(|it| {
+                target
+                    .split_once(':')
+                    .is_some_and(|(start, _)| start == *it)
+            })
+        }) {
+            #[cfg(not(feature = "grpc-tls"))]
+            Some("https") => Err(needs_feature("an https address", "grpc-tls")),
+            #[cfg(not(feature = "grpc"))]
+            Some("http" | "dns") => Err(needs_feature("an http address", "grpc")),
+            #[cfg(not(feature = "grpc"))]
+            Some("unix") => Err(needs_feature("a Unix socket", "grpc")),
+            #[cfg(feature = "grpc-tls")]
+            Some("dns")
+                if self.tls.is_some() || self.grpc.as_ref().is_some_and(GrpcConnector::has_tls) =>
+            {
+                Ok(Address::Grpc(target.parse::<GrpcPeer>()?.with_tls(true)))
+            }
+            #[cfg(feature = "grpc")]
+            Some(_) => target.parse().map(Address::Grpc),
+            #[cfg(feature = "iroh")]
+            None if !target.contains(':') => {
+                let peer = target.parse().map_err(|_| malformed(target))?;
+                Ok(Address::Iroh(peer))
+            }
+            #[cfg(not(feature = "iroh"))]
+            None if !target.contains(':') => Err(needs_feature("a ticket or a key", "iroh")),
+            _ => Err(malformed(target)),
+        }
+    }
+
+    pub(super) const fn has_offer(&self) -> bool {
+        #[cfg(feature = "iroh")]
+        return self.offer.is_some();
+        #[cfg(not(feature = "iroh"))]
+        false
+    }
+
+    #[cfg(feature = "grpc")]
+    #[cfg_attr(
+        not(feature = "grpc-tls"),
+        allow(unused_variables, reason = "only TLS depends on the peer")
+    )]
+    pub(super) fn grpc_connector(&self, peer: &GrpcPeer) -> Result<GrpcConnector> {
+        let connector = self.grpc.clone().unwrap_or_default();
+        #[cfg(feature = "grpc-tls")]
+        let connector = match &self.tls {
+            Some(tls) => connector.tls(tls.clone()),
+            None if peer.is_tls() && !connector.has_tls() => {
+                connector.tls(ClientTls::system_roots()?)
+            }
+            None => connector,
+        };
+        Ok(connector)
+    }
+}
+
+#[cfg(feature = "iroh")]
+impl Settings {
+    /// Returns the channel of a server that calls itself.
+    pub(super) fn in_memory(&self, peer: &IrohPeer) -> Option<Channel> {
+        let (Some(server), None, Identity::New) = (&self.server, &self.endpoint, &self.identity)
+        else {
+            return None;
+        };
+        (server.endpoint.id() == peer.id()).then(|| {
+            let offer = self.offer.iter().map(|it| it.router().clone());
+            let memory = offer.fold(Memory::new(server.services.clone()), Memory::offer);
+            Channel::new(memory.join(&server.peers, peer.id()))
+        })
+    }
+
+    /// Returns the pool that the channels of a server share, if they have the default settings.
+    pub(super) fn shared_pool(&self) -> Option<&Pool<IrohConnector>> {
+        let is_default = self.other.is_none()
+            && self.pool.is_none()
+            && self.liveness.is_none()
+            && !self.has_offer();
+        self.server
+            .as_ref()
+            .filter(|_| is_default)
+            .map(|it| &it.pool)
+    }
+
+    /// Returns a connector that can reach `peers`.
+    pub(super) async fn iroh_connector(&self, peers: &[&IrohPeer]) -> Result<IrohConnector> {
+        let connector = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
+            (Some(server), None, Identity::New, None)
+                if self.network.is_none() && self.lookups.is_empty() =>
+            {
+                server.connector.clone()
+            }
+            (Some(_), ..) => {
+                return Err(Status::invalid_argument(
+                    "a server calls with its own key and relays; use `blixard_rpc::connect` to set others",
+                ));
+            }
+            (None, Some(endpoint), Identity::New, None) => {
+                self.lookups.add_to(endpoint)?;
+                let connector = IrohConnector::new(endpoint.clone());
+                let network = self.network.clone();
+                network.into_iter().fold(connector, IrohConnector::network)
+            }
+            (None, Some(_), ..) => {
+                return Err(Status::invalid_argument(
+                    "an existing endpoint has its own key and relays; remove `key`, `key_file` and `reach`",
+                ));
+            }
+            (None, None, identity, reach) => {
+                let mut network = self.network.clone().unwrap_or_default();
+                let reach = reach.clone().or(network.reach);
+                network.reach = reach.or_else(|| Some(self.reach_of(peers)));
+                network.liveness = self.liveness.or(network.liveness);
+                let endpoint = bind(identity.key()?, &network, Sockets::Port(0)).await?;
+                self.lookups.add_to(&endpoint)?;
+                IrohConnector::with_handle(endpoint).network(network)
+            }
+        };
+        let connector = self
+            .liveness
+            .into_iter()
+            .fold(connector, IrohConnector::liveness);
+        Ok(self
+            .offer
+            .iter()
+            .cloned()
+            .fold(connector, IrohConnector::offer))
+    }
+
+    /// Returns what all `peers` need. A client with a lookup of its own asks no public service for a key.
+    fn reach_of(&self, peers: &[&IrohPeer]) -> Reach {
+        let mut relays = std::collections::BTreeSet::new();
+        let addresses = peers.iter().map(|peer| peer.address());
+        for address in addresses.filter(|it| !it.is_empty() || self.lookups.is_empty()) {
+            match Reach::of(address) {
+                Reach::Direct => {}
+                Reach::Relays(own) => relays.extend(own),
+                Reach::Internet => return Reach::Internet,
+            }
+        }
+        if relays.is_empty() {
+            Reach::Direct
+        } else {
+            Reach::Relays(relays.into_iter().collect())
+        }
+    }
+}
+
+pub(super) fn trimmed(target: &dyn fmt::Display) -> String {
+    let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
+    target.to_string().trim_matches(is_padding).to_owned()
+}
+
+fn malformed(target: &str) -> Status {
+    // Removes credentials, so that no password appears in logs.
+    let target = target.rsplit('@').next().unwrap_or_default();
+    Status::invalid_argument(if target.starts_with("endpoint") {
+        "the ticket is incomplete or was changed; copy the whole line that the server prints"
+            .to_owned()
+    } else {
+        format!("{target:?} is not a ticket, a key, or a URL such as http://localhost:50051")
+    })
+}
+
+#[cfg(not(all(feature = "iroh", feature = "grpc-tls")))]
+fn needs_feature(what: &str, feature: &str) -> Status {
+    Status::invalid_argument(format!(
+        "{what} needs the feature `{feature}`: run `cargo add blixard-rpc --features {feature}`"
+    ))
+}

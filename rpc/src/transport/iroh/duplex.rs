@@ -1,0 +1,86 @@
+//! Serves one connection, on the side that has accepted it or on the side that has dialled it.
+//!
+//! With calls in both directions, each side runs a server and a client of `link` on the same
+//! connection. The servers accept the bidirectional streams, and the clients the one-way streams.
+
+use std::{pin::pin, sync::Arc};
+
+use tokio::{runtime::Handle, sync::watch};
+
+use super::link::IrohLink;
+use crate::{
+    call::{Shutdown, Standing},
+    dispatch::Channel,
+    link::{
+        self, CallCount, CloseCode, Connection, Direction, Drain, Limits, Link as _,
+        LivenessConfig, Peaks, Services,
+    },
+    peers::{Offer, Presence},
+    server::Router,
+};
+
+/// The services and limits of one connection.
+pub(super) struct Served {
+    pub(super) router: Arc<Router>,
+    pub(super) standing: Option<Standing>,
+    pub(super) services: Services,
+    pub(super) limits: Limits,
+    pub(super) calls: Arc<CallCount>,
+    pub(super) peaks: Arc<Peaks>,
+}
+
+impl Served {
+    /// Serves a client until the connection ends.
+    pub(super) fn accepted(self, link: IrohLink, drain: Drain) -> impl Future<Output = ()> {
+        let (presence, router) = self.router.for_connection(link.peer(), self.standing);
+        let (begin, reverse, calls) = (presence.begin(), link.clone(), Arc::clone(&self.calls));
+        let direction = Direction::Unknown(Box::new(move |hello| {
+            begin(hello.map(|hello| -> Offer {
+                let runtime = Handle::current();
+                Box::new(move || {
+                    let _entered = runtime.enter();
+                    Channel::new(Connection::to_client(reverse.reversed(None), hello, calls))
+                })
+            }));
+        }));
+        self.run(link, presence, router, direction, drain)
+    }
+
+    /// Offers the services to a server, and returns the connection for calls to that server.
+    pub(super) fn dialled(self, link: IrohLink, liveness: LivenessConfig) -> Connection<IrohLink> {
+        let (presence, router) = self.router.for_connection(link.peer(), self.standing);
+        let (stop, drain) = watch::channel(None);
+        let router = router.with_shutdown(Shutdown(drain.clone()));
+        let reverse = link.reversed(Some(self.limits.max_calls));
+        let offer = (self.limits.max_calls, self.services.clone());
+        let connection = Connection::offering(link, liveness, offer, Arc::clone(&self.calls), stop);
+        let to_server = connection.borrowed();
+        presence.begin()(Some(Box::new(|| Channel::new(to_server))));
+        tokio::spawn(self.run(reverse, presence, router, Direction::Reverse, drain));
+        connection
+    }
+
+    async fn run(
+        self,
+        link: IrohLink,
+        presence: Presence,
+        router: Router,
+        direction: Direction,
+        drain: Drain,
+    ) {
+        // The calls are dropped after the connection is closed, so that their streams are not reset before.
+        let mut served = pin!(link::serve_in(
+            (link.clone(), direction),
+            Arc::new(router),
+            self.services,
+            self.limits,
+            self.calls,
+            &self.peaks,
+            drain,
+        ));
+        tokio::select! {
+            () = &mut served => presence.session.close(&link.end_reason()),
+            reason = presence.session.closed() => link.close(CloseCode::Done, reason.message()),
+        }
+    }
+}
