@@ -37,15 +37,15 @@ impl Discover {
             }
         };
         let _ = timeout(self.wait, listen).await;
-        if let Some(wanted) = &self.service {
-            let is_wanted = |name: &String| format!(".{name}").ends_with(&format!(".{wanted}"));
-            servers.retain(|it| it.has_more || it.services.iter().any(is_wanted));
-        }
         if servers.is_empty() {
             output.hint(
                 "no server was found; it needs `serve(..).announce()`, and the network must pass \
                  multicast to UDP port 5353",
             );
+        }
+        if let Some(wanted) = &self.service {
+            let is_wanted = |name: &String| format!(".{name}").ends_with(&format!(".{wanted}"));
+            servers.retain(|it| it.has_more || it.services.iter().any(is_wanted));
         }
         let head = ["KEY", "SERVICES", "TICKET"].map(String::from);
         let rows = [head].into_iter().chain(servers.iter().map(as_row));

@@ -57,12 +57,18 @@ impl Deliveries {
         {
             delivery.add_to(self);
         }
-        if self.is_closed.load(Ordering::Relaxed) {
+        self.check_open()
+    }
+
+    #[inline]
+    pub(crate) fn check_open(&self) -> Result<()> {
+        if self.is_closed() {
             return Err(closed());
         }
         Ok(())
     }
 
+    #[inline]
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Relaxed)
     }

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use super::{Request, Response, Wait, kept::Kept, unless_recalled};
 use crate::{
@@ -71,15 +71,16 @@ async fn resend(
             (None, _) | (_, Some(Pushback::Never)) => break,
             (_, Some(Pushback::After(delay))) | (Some(delay), None) => delay,
         };
-        // A call that waits for its server ends at its deadline, as it would in a pool.
-        let needed = if waits && !was_accepted {
-            Duration::ZERO
-        } else {
-            delay
-        };
+        if let Some(deadline) =
+            deadline.filter(|_| waits && !was_accepted && !is_in_time(deadline, delay))
+        {
+            // A call that waits for its server ends at its deadline, as it would in a pool.
+            sleep_until(deadline).await;
+            break;
+        }
         if (was_accepted && !is_idempotent)
             || status.is_wrong_codec()
-            || !is_in_time(deadline, needed)
+            || !is_in_time(deadline, delay)
         {
             break;
         }

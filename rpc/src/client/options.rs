@@ -54,6 +54,8 @@ pub struct CallOptions {
     max_message_bytes: Option<usize>,
     compress: Option<bool>,
     pub(super) wait: Wait,
+    /// Whether the options come from a handler.
+    pub(super) is_nested: bool,
     capture: Option<ResponseMetadata>,
     parent: Option<Context>,
     /// The earliest deadline of all parent calls. It limits `deadline`.
@@ -152,6 +154,7 @@ impl CallOptions {
             priority: other.priority.or(self.priority),
             max_message_bytes: other.max_message_bytes.or(self.max_message_bytes),
             compress: other.compress.or(self.compress),
+            is_nested: other.is_nested || self.is_nested,
             wait: other.wait.max(self.wait),
             capture: other.capture.or(self.capture),
             parent: other.parent.or(self.parent),
@@ -228,11 +231,6 @@ impl CallOptions {
         self.parent.as_ref()
     }
 
-    /// Returns whether the options come from a handler. A background context has no path.
-    pub(super) fn is_nested(&self) -> bool {
-        self.parent().is_some_and(|it| !it.path().is_empty())
-    }
-
     pub(super) const fn captured(&self) -> Option<&ResponseMetadata> {
         self.capture.as_ref()
     }
@@ -241,6 +239,8 @@ impl CallOptions {
 impl From<&Context> for CallOptions {
     fn from(context: &Context) -> Self {
         Self {
+            // A background context has no path.
+            is_nested: !context.path().is_empty(),
             latest: context.deadline(),
             parent: Some(context.clone()),
             ..Self::default()

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     call::{
         Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
-        Response, Side, Streaming, Wait,
+        Response, Side, Streaming,
     },
     dispatch::Dispatch,
     metadata::Metadata,
@@ -392,14 +392,20 @@ impl Outgoing<'_> {
     #[inline]
     fn request(&self, codec: Codec, body: Body) -> Request {
         // Built in one expression, because moving a request after it was changed is expensive.
-        let (method, options) = (self.method, self.options);
+        let Some(options) = self.options else {
+            return Request {
+                deadline: self.deadline,
+                ..Request::new(self.method, codec, body)
+            };
+        };
+        let method = self.method;
         Request {
-            metadata: options.map_or_else(Metadata::new, CallOptions::request_metadata),
+            metadata: options.request_metadata(),
             deadline: self.deadline,
-            priority: options.map_or(method.priority, |options| options.priority_of(method)),
-            compression: options.and_then(CallOptions::compression),
-            is_nested: options.is_some_and(CallOptions::is_nested),
-            wait: options.map_or(Wait::No, |options| options.wait),
+            priority: options.priority_of(method),
+            compression: options.compression(),
+            is_nested: options.is_nested,
+            wait: options.wait,
             ..Request::new(method, codec, body)
         }
     }

@@ -68,8 +68,10 @@ pub(super) async fn silent<L: Link>(
                 }
             }
         };
-        let may_ask = silence.has_missed_probe() && !silence.has_network_changed();
-        let ((), is_gone) = tokio::join!(step, async { may_ask && link.is_gone().await });
+        let may_ask = silence.asks_if_gone() && !silence.has_network_changed();
+        // Boxed, because every connection would otherwise keep the memory of this rare check.
+        let is_gone = async { may_ask && Box::pin(link.is_gone()).await };
+        let ((), is_gone) = tokio::join!(step, is_gone);
         // If timers are late in this process, so is the task that receives packets.
         let now = Instant::now();
         let is_late = now - began > STEP + STEP / 2;
@@ -167,6 +169,12 @@ impl Silence {
     /// Returns whether the peer has left a probe unanswered.
     pub(super) fn has_missed_probe(&self) -> bool {
         self.steps > PROBE_AFTER
+    }
+
+    /// Returns whether the next step checks that the peer has not exited. The check sends many
+    /// packets, and a peer that is silent because of its load would never recover from one in each step.
+    fn asks_if_gone(&self) -> bool {
+        self.steps % GONE_AFTER == GONE_AFTER - 1
     }
 
     /// Returns whether new calls should avoid the connection.

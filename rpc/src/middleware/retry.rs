@@ -103,7 +103,8 @@ pub struct Retried<D> {
 
 impl<D: Dispatch> Dispatch for Retried<D> {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        if request.deadline.is_some() {
+        // A dual channel above has a better alternative than waiting.
+        if request.deadline.is_some() && request.recall.is_none() {
             request.wait = request.wait.max(self.retry.wait);
         }
         let mut attempts = Attempts {

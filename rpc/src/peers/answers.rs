@@ -27,17 +27,17 @@ pub struct Answers<'a, M, T, E = Status> {
 type Call<'a, M, T, E> = BoxFuture<'a, (M, Result<T, E>)>;
 
 impl<'a, M: Send + 'a, T, E> Answers<'a, M, T, E> {
-    /// Runs `call` with the channel of each member. Use it to call a selection of peers.
+    /// Runs a clone of `call` with the channel of each member. Use it to call a selection of peers.
     pub fn new<F>(
         members: impl IntoIterator<Item = (M, Channel)>,
-        mut call: impl FnMut(Channel) -> F + Send + 'a,
+        call: impl FnOnce(Channel) -> F + Clone + Send + 'a,
     ) -> Self
     where
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         let members = Vec::from_iter(members).into_iter();
-        let calls =
-            members.map(move |(member, channel)| call(channel).map(|it| (member, it)).boxed());
+        let calls = members
+            .map(move |(member, channel)| call.clone()(channel).map(|it| (member, it)).boxed());
         Self {
             unsent: Box::new(calls),
             in_flight: FuturesUnordered::new(),
@@ -82,7 +82,7 @@ impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
         Ok(self.quorum(1).await?.remove(0))
     }
 
-    /// Waits for `count` successful answers. The other results can be read afterwards.
+    /// Waits for `count` successful answers, which need not be equal. The other results can be read afterwards.
     ///
     /// # Errors
     /// Fails as soon as too few members remain, with the code and the reason of the last failure.
@@ -91,7 +91,8 @@ impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
         let (members, mut answers) = (self.remaining(), Vec::new());
         if members < count {
             return Err(Status::unavailable(format!(
-                "too few members: {count} must answer, but the group has {members}"
+                "too few members: {count} must answer, but {members} can be called (a connected \
+                 peer counts only if it offers services)"
             )));
         }
         while answers.len() < count

@@ -28,7 +28,7 @@ impl ConnectedPeers {
     /// Calls each connected peer that offers services once. See [`Answers`].
     pub fn call_all<'a, T, E, F>(
         &self,
-        call: impl FnMut(Channel) -> F + Send + 'a,
+        call: impl FnOnce(Channel) -> F + Clone + Send + 'a,
     ) -> Answers<'a, Peer, T, E>
     where
         F: Future<Output = Result<T, E>> + Send + 'a,

@@ -48,7 +48,7 @@ struct State {
 pub enum PeerEvent {
     /// A peer has connected.
     Connected(Session),
-    /// A connection has ended, for this reason.
+    /// A connection has ended, for this reason. The values of its session are gone.
     Disconnected(Session, Status),
     /// The listener was too slow, and has missed this number of events. A new stream of
     /// [`ConnectedPeers::events`] begins with the current connections.

@@ -76,8 +76,8 @@ impl Session {
 
     /// Returns a channel to the services that the peer offers on this connection.
     ///
-    /// Its calls fail with `FAILED_PRECONDITION` if the peer offers none, and with `UNAVAILABLE`
-    /// after the connection has ended. Closing the channel leaves the connection open.
+    /// Its calls fail with `FAILED_PRECONDITION` if the peer offers none, and after the connection
+    /// has ended, because no retry can help. Closing the channel leaves the connection open.
     #[must_use]
     pub fn channel(&self) -> Channel {
         Reverse::channel(Ok(self), false)
@@ -264,7 +264,10 @@ impl Dispatch for Reverse {
         request.is_nested |= self.is_nested;
         match self.open() {
             Ok(channel) => channel.dispatch_boxed(request),
-            Err(status) => Box::pin(ready(Err(status.with_not_accepted()))),
+            Err(status) => {
+                let status = Status::failed_precondition(status.message());
+                Box::pin(ready(Err(status.with_not_accepted())))
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::ready,
     panic::{RefUnwindSafe, UnwindSafe},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -140,7 +140,11 @@ impl<C: Connect> Pool<C> {
                 Box::new(admit),
             ))
         });
+        for entry in target.entries() {
+            entry.is_withdrawn.store(false, Ordering::Relaxed);
+        }
         PooledChannel {
+            is_member: false,
             target: Arc::clone(target),
             deliveries: Arc::default(),
             retries: self.retries,
@@ -226,6 +230,8 @@ impl<C: Connect> fmt::Debug for Pool<C> {
 pub struct PooledChannel<C: Connect> {
     target: Arc<Target<C>>,
     deliveries: Arc<Deliveries>,
+    /// Whether the connection belongs to a group, which stays open when this channel is closed.
+    is_member: bool,
     retries: bool,
 }
 
@@ -244,7 +250,7 @@ impl<C: Connect> PooledChannel<C> {
         // Only errors about a deadline name the method.
         let method = Method::Path("".into());
         self.target
-            .connection(&method, None, None, Wait::No)
+            .connection(&method, None, None, (Wait::No, &self.deliveries))
             .await
             .map(drop)
     }
@@ -292,6 +298,7 @@ impl<C: Connect> PooledChannel<C> {
     pub(crate) fn members(&self) -> impl Iterator<Item = Self> {
         self.target.entries().into_iter().map(|entry| Self {
             target: Arc::new(self.target.member(entry)),
+            is_member: true,
             ..self.clone()
         })
     }
@@ -299,7 +306,7 @@ impl<C: Connect> PooledChannel<C> {
 
 impl<C: Connect> PooledChannel<C> {
     fn send(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        let attempts = Attempts::new(&self.target, self.retries, &request);
+        let attempts = Attempts::new(&self.target, &self.deliveries, self.retries, &request);
         send(attempts, &self.target.kept_bytes, request)
     }
 
@@ -337,6 +344,9 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
+            if self.is_member {
+                return Ok(());
+            }
             self.deliveries.close().await;
             let entries = self.target.entries();
             let closed = join_all(entries.iter().map(|entry| entry.close())).await;
@@ -358,6 +368,7 @@ impl<C: Connect> Clone for PooledChannel<C> {
         Self {
             target: Arc::clone(&self.target),
             deliveries: Arc::clone(&self.deliveries),
+            is_member: self.is_member,
             retries: self.retries,
         }
     }

@@ -21,7 +21,6 @@ use super::{
     slot::{Next, REFUSED_WITHIN, Slot, after},
 };
 use crate::{
-    block_on::RuntimeUser,
     code::Code,
     connectivity::ChannelState,
     dispatch::{Connect, Dispatch as _},
@@ -38,6 +37,8 @@ pub(super) struct Entry<C: Connect> {
     events: Arc<Events>,
     /// Number of the last attempt whose lost connection was counted as a failed call.
     counted_attempt: AtomicU64,
+    /// Whether the program has ended its offer to the peer. A late call must not renew it.
+    pub(super) is_withdrawn: AtomicBool,
 }
 
 struct State<K> {
@@ -48,6 +49,8 @@ struct State<K> {
     is_evicted: bool,
     /// Number of consecutive attempts that gave no lasting connection, if the entry stays connected.
     redials: u32,
+    /// Reason why the last connection has ended, if the entry stays connected.
+    ended: Option<Status>,
 }
 
 /// Events of all entries of one channel, for the calls that wait for a connection.
@@ -56,7 +59,6 @@ pub(super) struct Events {
     pub(super) changed: Notify,
     /// Whether a connection has ended since the last call of [`take_lost`](Self::take_lost).
     lost: AtomicBool,
-    _runtime: RuntimeUser,
 }
 
 impl Events {
@@ -95,9 +97,11 @@ impl<C: Connect> Entry<C> {
                 task: None,
                 is_evicted: false,
                 redials: 0,
+                ended: None,
             }),
             events,
             counted_attempt: AtomicU64::new(0),
+            is_withdrawn: AtomicBool::new(false),
         }
     }
 
@@ -110,6 +114,10 @@ impl<C: Connect> Entry<C> {
 
     pub(super) fn acquire(self: &Arc<Self>, has_waited: bool) -> Answer<C> {
         let mut state = self.lock();
+        if self.is_withdrawn.load(Ordering::Relaxed) {
+            let why = "the channel was closed, or the member was removed from its group";
+            return Answer::Refuse(self.unreachable(&Status::failed_precondition(why)));
+        }
         state.is_evicted = false;
         match state.slot.acquire(Instant::now(), has_waited) {
             Next::Call(connection) => Answer::Call(self.lease(state.slot.attempt(), connection)),
@@ -129,7 +137,13 @@ impl<C: Connect> Entry<C> {
     pub(super) fn state(&self) -> ChannelState {
         let of_connection = self.connection().map(|it| it.channel_state());
         let known = of_connection.filter(|state| *state != ChannelState::Unknown);
-        known.unwrap_or_else(|| self.lock().slot.state())
+        known.unwrap_or_else(|| {
+            let state = self.lock();
+            match (state.slot.state(), &state.ended) {
+                (ChannelState::Idle, Some(reason)) if !state.is_evicted => reason.to_state(),
+                (of_slot, _) => of_slot,
+            }
+        })
     }
 
     /// Ends the back-off within this time.
@@ -167,10 +181,17 @@ impl<C: Connect> Entry<C> {
         self.events.changed.notify_waiters();
     }
 
+    /// Evicts the connection, and ends an offer of services.
+    pub(super) fn withdraw(&self) {
+        self.is_withdrawn
+            .store(self.connect.stays_connected(), Ordering::Relaxed);
+        self.evict();
+    }
+
     /// Removes the connection from the pool, and closes it unless a call uses it.
     pub(super) async fn close(&self) -> Result<()> {
         let connection = self.connection();
-        self.evict();
+        self.withdraw();
         // After the eviction, no further call can get this connection.
         let is_idle = self.lock().slot.calls() == 0;
         match connection {
@@ -223,6 +244,9 @@ impl<C: Connect> Entry<C> {
     /// Records that the connection of this attempt accepts no new calls.
     fn closed(&self, attempt: u64, reason: Status) {
         let (config, now, random) = (&self.config, Instant::now(), random_u64());
+        if self.connect.stays_connected() {
+            self.lock().ended = Some(reason.clone());
+        }
         self.change(|slot| slot.closed(attempt, reason, config, now, random));
         self.events.lost.store(true, Ordering::Relaxed);
     }

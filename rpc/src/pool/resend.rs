@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::{entry::Lease, target::Target};
 use crate::{
     backoff::Backoff,
-    call::{Batch, Body, BodyStream, Policy, Request, Response},
+    call::{Batch, Body, BodyStream, Deliveries, Policy, Request, Response},
     code::Code,
     dispatch::{Connect, Dispatch},
     metadata::Metadata,
@@ -45,6 +45,7 @@ const MAX_RESENDS: u32 = 1000;
 /// The attempts of one call.
 pub(super) struct Attempts<'a, C: Connect> {
     target: &'a Arc<Target<C>>,
+    channel: &'a Deliveries,
     /// Connection of the attempt that has failed. `None` if no connection could be opened.
     lease: Option<Lease<C>>,
     /// Whether the call is retried if a handler may have seen it.
@@ -57,12 +58,18 @@ pub(super) struct Attempts<'a, C: Connect> {
 }
 
 impl<'a, C: Connect> Attempts<'a, C> {
-    pub(super) const fn new(target: &'a Arc<Target<C>>, retries: bool, request: &Request) -> Self {
+    pub(super) const fn new(
+        target: &'a Arc<Target<C>>,
+        channel: &'a Deliveries,
+        retries: bool,
+        request: &Request,
+    ) -> Self {
         // A layer above that can recall the call also retries it, and may have a better alternative
         // than waiting.
         let is_outermost = request.recall.is_none();
         Self {
             target,
+            channel,
             lease: None,
             is_retried: retries && is_outermost,
             max_refusals: if is_outermost { MAX_REFUSALS } else { 1 },
@@ -84,7 +91,7 @@ impl<C: Connect> Policy for Attempts<'_, C> {
                 &request.method,
                 request.deadline,
                 request.recall.as_ref(),
-                request.wait,
+                (request.wait, self.channel),
             )
             .await?;
         match lease.connection.dispatch(request).await {

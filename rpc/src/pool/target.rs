@@ -15,7 +15,7 @@ use super::{
     slot::after,
 };
 use crate::{
-    call::{Codec, Expiry, Method, Recall, Side, Wait, unless_recalled},
+    call::{Codec, Deliveries, Expiry, Method, Recall, Side, Wait, unless_recalled},
     code::Code,
     connectivity::ChannelState,
     dispatch::{Connect, Dispatch},
@@ -141,12 +141,12 @@ impl<C: Connect> Target<C> {
         method: &Method,
         deadline: Option<Instant>,
         recall: Option<&Arc<Recall>>,
-        wait: Wait,
+        (wait, channel): (Wait, &Deliveries),
     ) -> Result<Lease<C>> {
         match self.ready() {
             Some(lease) => Ok(lease),
             // Boxed to keep the future small: most calls find an open connection.
-            None => Box::pin(self.connected(method, deadline, recall, wait)).await,
+            None => Box::pin(self.connected(method, deadline, recall, (wait, channel))).await,
         }
     }
 
@@ -155,7 +155,7 @@ impl<C: Connect> Target<C> {
         method: &Method,
         deadline: Option<Instant>,
         recall: Option<&Arc<Recall>>,
-        wait: Wait,
+        (wait, channel): (Wait, &Deliveries),
     ) -> Result<Lease<C>> {
         let mut expiry = Expiry::new(method.clone(), Side::Connect, deadline, None)?;
         let (mut has_waited, mut refusal) = (false, None);
@@ -163,9 +163,12 @@ impl<C: Connect> Target<C> {
             // The listener is registered before the entries are checked. An event between the check and the wait is therefore not missed.
             let mut changed = pin!(self.events.changed.notified());
             changed.as_mut().enable();
+            // `close` waits for one-way calls, and ends the wait of all others.
+            if wait != Wait::No && method.descriptor().is_none_or(|it| !it.oneway) {
+                channel.check_open()?;
+            }
             let acquired = self.acquire(has_waited);
-            let backs_off = acquired.is_err();
-            if backs_off && wait != Wait::No {
+            if wait != Wait::No {
                 self.hurry();
             }
             match acquired {
@@ -173,14 +176,14 @@ impl<C: Connect> Target<C> {
                 Ok(Acquired::Connecting) => has_waited = true,
                 Ok(Acquired::LookingUp) => {}
                 Err(status) if wait == Wait::Yes && status.code() == Code::Unavailable => {
-                    (has_waited, refusal) = (false, Some(status))
+                    refusal = Some(status);
                 }
                 Err(status) => return Err(status),
             }
             let changed = unless_recalled(recall, async {
-                if backs_off {
+                if wait == Wait::Yes {
                     // The end of a back-off is no event.
-                    let _ = timeout(Wait::PAUSE, changed).await;
+                    has_waited &= timeout(Wait::PAUSE, changed).await.is_ok();
                 } else {
                     changed.await;
                 }
@@ -227,7 +230,7 @@ impl<C: Connect> Target<C> {
         known.look_up = LookUp::Never;
         let removed = self.replace(&mut known.entries, members);
         drop(known);
-        removed.iter().for_each(|entry| entry.evict());
+        removed.iter().for_each(|entry| entry.withdraw());
         self.events.changed.notify_waiters();
     }
 

@@ -13,7 +13,7 @@ use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
     method::{MethodDescriptor, ServiceDescriptor},
-    peers::ConnectedPeers,
+    peers::{ConnectedPeers, Session},
     status::Result,
 };
 
@@ -193,6 +193,9 @@ impl Router {
                 request.extensions = self.extensions.clone();
             } else if let Some(shutdown) = self.extensions.get::<Shutdown>() {
                 request.set_extension(shutdown.clone());
+                if let Some(session) = self.extensions.get::<Session>() {
+                    request.set_extension(session.clone());
+                }
             }
         }
         let Some(layered) = &self.layered else {

@@ -9,7 +9,6 @@ use super::{
 };
 use crate::{
     call::Request,
-    dispatch::{Channel, Layer as _},
     middleware::{Next, from_fn},
     pool::{Pool, PoolConfig},
     server::Router,
@@ -73,7 +72,6 @@ impl OverIroh {
         let connector = IrohConnector::with_handle(endpoint.clone());
         let connector = known.into_iter().fold(connector, IrohConnector::network);
         let local = LocalServer {
-            peers: router.peers.clone().unwrap_or_default(),
             services: in_memory(router, stop.clone()),
             pool: Pool::waiting_for_restarts(connector.clone(), PoolConfig::default()),
             connector,
@@ -105,8 +103,8 @@ impl OverIroh {
     }
 }
 
-/// Returns the channel from a server to itself.
-fn in_memory(router: Router, stop: CancellationToken) -> Channel {
+/// Returns the router for the calls of a server to itself.
+fn in_memory(router: Router, stop: CancellationToken) -> Router {
     let until_stopped = from_fn(move |request: Request, next: Next| {
         let has_stopped = stop.is_cancelled();
         async move {
@@ -116,5 +114,5 @@ fn in_memory(router: Router, stop: CancellationToken) -> Channel {
             next.run(request).await
         }
     });
-    Channel::new(until_stopped.layer(router))
+    router.layer(until_stopped)
 }

@@ -56,17 +56,29 @@ struct Way {
 impl Way {
     #[inline]
     fn receive(&self, request: &mut Request) {
-        request.peer = self.session.peer().clone();
-        if request.extensions.is_empty() {
+        if request.extensions.is_empty()
+            && matches!(
+                (&request.peer, self.session.peer()),
+                (Peer::Memory, Peer::Memory)
+            )
+        {
             request.extensions = self.extensions.clone();
         } else {
-            request.set_extension(self.session.clone());
+            self.replace_caller(request);
         }
+    }
+
+    #[cold]
+    fn replace_caller(&self, request: &mut Request) {
+        request.peer = self.session.peer().clone();
+        request.set_extension(self.session.clone());
     }
 }
 
 #[derive(Default)]
 struct Connection {
+    /// Identity of the server in its calls to the offered services.
+    server: Option<Peer>,
     offered: Option<Router>,
     peers: Option<ConnectedPeers>,
     sessions: Vec<Presence>,
@@ -84,10 +96,17 @@ impl<D: Dispatch> Memory<D> {
     }
 
     /// Offers services that the handlers can call, like `connect(..).offer(..)`. Returns a new
-    /// connection.
+    /// connection, without an earlier offer.
     #[must_use]
     pub fn offer(self, services: impl Into<Router>) -> Self {
+        self.offer_to(Peer::Memory, services)
+    }
+
+    /// Same as [`offer`](Self::offer). The layers of `services` see the server as `server`.
+    #[must_use]
+    pub fn offer_to(self, server: impl Into<Peer>, services: impl Into<Router>) -> Self {
         let connection = Connection {
+            server: Some(server.into()),
             offered: Some(services.into()),
             peers: self.connection.and_then(|it| it.peers.clone()),
             sessions: Vec::new(),
@@ -101,6 +120,7 @@ impl<D: Dispatch> Memory<D> {
     #[must_use]
     pub fn join(self, peers: &ConnectedPeers, peer: impl Into<Peer>) -> Self {
         let connection = Connection {
+            server: self.connection.as_ref().and_then(|it| it.server.clone()),
             offered: self.connection.and_then(|it| it.offered.clone()),
             peers: Some(peers.clone()),
             sessions: Vec::new(),
@@ -117,7 +137,8 @@ impl<D: Dispatch> Memory<D> {
         let client = Presence::new(peer, standing, connection.peers.as_ref());
         let mut this = Self::direction(inner, codec, &client);
         let offer = connection.offered.clone().map(|router| {
-            let server = Presence::new(Peer::Memory, None, router.peers.as_ref());
+            let peer = connection.server.clone().unwrap_or(Peer::Memory);
+            let server = Presence::new(peer.clone(), router.standing(&peer), router.peers.as_ref());
             server.begin()(Some(this.clone().into_offer()));
             let reverse = Memory::direction(Arc::new(router), codec, &server);
             connection.sessions.push(server);
@@ -223,6 +244,20 @@ impl<D: Dispatch> Dispatch for Memory<D> {
             Codec::Postcard => self.inner.codec(service),
             Codec::Protobuf => Codec::Protobuf,
         }
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async {
+            // Without an offer or a list, other channels may go on using clones of this transport.
+            let visible = self
+                .connection
+                .iter()
+                .filter(|it| it.offered.is_some() || it.peers.is_some());
+            for presence in visible.flat_map(|it| &it.sessions) {
+                presence.session.close("the client closed the connection");
+            }
+            Ok(())
+        })
     }
 
     fn channel_state(&self) -> ChannelState {

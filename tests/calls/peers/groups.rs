@@ -1,6 +1,10 @@
 //! Balanced calls, and calls to all members.
 
-use std::{cell::Cell, collections::BTreeSet};
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
 use blixard_rpc::{
     Group, Status,
@@ -48,7 +52,7 @@ async fn members_change_while_their_calls_continue() {
     fails(
         group.call_all(name).first().await,
         Code::Unavailable,
-        "the group has 0",
+        "0 can be called",
     );
     group.set([a.ticket()]).unwrap();
     let (sender, parts) = Streaming::channel(1);
@@ -59,6 +63,7 @@ async fn members_change_while_their_calls_continue() {
     answered_by(&group.channel(), &["a", "b"]).await;
     assert_eq!(group.call_all(name).quorum(2).await.unwrap().len(), 2);
     assert_eq!(a.peers().sessions().len(), 1);
+    group.members()[0].1.close().await.unwrap();
     group.set([b.ticket()]).unwrap();
     answered_by(&group.channel(), &["b"]).await;
     sender.finish();
@@ -76,6 +81,11 @@ async fn invalid_members_are_named_and_change_nothing() {
     fails(connect(" , ").await, Code::InvalidArgument, "no members");
     let group = Group::connect([a.ticket()]).await.unwrap();
     let moved = a.endpoint().addr().with_ip_addr(([127, 0, 0, 1], 1).into());
+    fails(
+        connect(a.ticket()).offer(node("a")).offer(node("b")).await,
+        Code::InvalidArgument,
+        "one offer",
+    );
     let many = (0..=MAX_ADDRESSES).map(|it| format!("unix:/missing/{it}"));
     for (members, says) in [
         (vec![a.ticket(), a.ticket()], "in the group already"),
@@ -132,16 +142,18 @@ async fn an_agent_offers_its_services_to_each_hub_that_a_lookup_finds() {
         assert_eq!(name(session.channel()).await.unwrap(), "agent");
     }
     let session = hubs[1].peers().sessions().remove(0);
+    let removed = group.members().remove(1).1;
     group.set([hubs[0].id()]).unwrap();
+    fails(name(removed).await, Code::FailedPrecondition, "removed");
     soon(session.closed()).await;
 }
 
 /// Returns members that answer after so many seconds, or fail if the number is negative.
 fn scripted(script: &'static [i64]) -> Answers<'static, i64, ()> {
     let members = script.iter().map(|it| (*it, Channel::new(Router::new())));
-    let mut script = script.iter();
+    let script = Arc::new(Mutex::new(script.iter()));
     Answers::new(members, move |_| {
-        let seconds = *script.next().unwrap();
+        let seconds = *script.lock().unwrap().next().unwrap();
         async move {
             sleep(Duration::from_secs(seconds.unsigned_abs())).await;
             (seconds > 0)

@@ -1,7 +1,10 @@
 //! Calls from a server to its clients. `transports.rs` runs the conformance suite on them.
 
+use std::sync::{Arc, Mutex};
+
 use blixard_rpc::{
-    PoolConfig,
+    Dispatch, Layer, PoolConfig,
+    call::Standing,
     transport::iroh::{AcceptConfig, IrohServer},
 };
 use blixard_services::auth::{Access, Peers, Policy, Role};
@@ -139,8 +142,8 @@ async fn an_agent_connects_without_a_call_and_returns_after_each_end() {
 }
 
 #[tokio::test]
-async fn an_agent_that_leaves_completes_calls_and_ends_subscriptions() {
-    for closes in [true, false] {
+async fn a_side_that_leaves_completes_calls_and_ends_subscriptions() {
+    for end in ["close", "drop", "shutdown"] {
         let hub = start("hub").await;
         let channel = Way::Iroh.connect(&hub, Some(node("agent"))).await;
         let session = hub.peers().sessions().remove(0);
@@ -148,18 +151,21 @@ async fn an_agent_that_leaves_completes_calls_and_ends_subscriptions() {
         let numbers = agent.follow(0).await.unwrap();
         let (slept, ()) = tokio::join!(biased; agent.sleep(Duration::from_millis(500)), async {
             agent.name().await.unwrap();
-            if closes {
-                channel.close().await.unwrap();
+            match end {
+                "close" => channel.close().await.unwrap(),
+                "shutdown" => hub.shutdown().await,
+                _ => {}
             }
             drop(channel);
         });
         slept.unwrap();
         fails(numbers.collect().await, Code::Unavailable, "shutting down");
-        assert_eq!(
-            soon(session.closed()).await.message(),
-            "the peer closed the connection"
+        let why = soon(session.closed()).await;
+        assert!(
+            end == "shutdown" || why.message() == "the peer closed the connection",
+            "{why}"
         );
-        fails(agent.name().await, Code::Unavailable, "has ended");
+        fails(agent.name().await, Code::FailedPrecondition, "has ended");
     }
 }
 
@@ -192,4 +198,56 @@ async fn roles_apply_in_both_directions() {
     let agent = NodeClient::new(hub.peers().channel(agent_key.public()));
     assert_eq!(agent.name().await.unwrap(), "guarded");
     fails(agent.follow(0).await, Code::PermissionDenied, "admin");
+    let in_memory = Memory::new(node("hub")).offer_to(hub.id(), for_viewer(&hub_key));
+    let in_memory = Channel::new(in_memory.join(hub.peers(), Peer::Memory));
+    let agent = NodeClient::new(hub.peers().channel(Peer::Memory));
+    assert_eq!(agent.name().await.unwrap(), "guarded");
+    fails(agent.follow(0).await, Code::PermissionDenied, "admin");
+    in_memory.close().await.unwrap();
+    fails(agent.name().await, Code::Unavailable, "is not connected");
+}
+
+/// Gives a role to one peer.
+#[derive(Clone)]
+struct Favourite(Arc<Mutex<Peer>>);
+
+impl Layer for Favourite {
+    type Dispatch<D: Dispatch> = D;
+
+    fn layer<D: Dispatch>(&self, inner: D) -> D {
+        inner
+    }
+
+    fn standing(&self, peer: &Peer) -> Option<Standing> {
+        Some(if *self.0.lock().unwrap() == *peer {
+            Standing::Member
+        } else {
+            Standing::Guest
+        })
+    }
+}
+
+#[tokio::test]
+async fn the_list_follows_the_roles_of_connected_agents() {
+    let keys = [SecretKey::generate(), SecretKey::generate()];
+    let favourite = Favourite(Arc::new(Mutex::new(keys[0].public().into())));
+    let hub = on_both(node("hub").layer(favourite.clone()))
+        .spawn()
+        .await
+        .unwrap();
+    let dial = async |key| {
+        connect(hub.ticket())
+            .key(key)
+            .offer(node("agent"))
+            .await
+            .unwrap()
+    };
+    let _agents = join_all(keys.clone().map(dial)).await;
+    let revoked = hub.peers().sessions().remove(0);
+    *favourite.0.lock().unwrap() = keys[1].public().into();
+    // The server checks the roles every ten seconds.
+    sleep(Duration::from_secs(9)).await;
+    assert!(soon(revoked.closed()).await.message().contains("roles"));
+    let enrolled = connected(&mut hub.peers().events()).await;
+    assert_eq!(*enrolled.peer(), keys[1].public().into());
 }

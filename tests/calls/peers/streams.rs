@@ -14,8 +14,7 @@ async fn threads_feed_one_stream_which_is_complete_only_if_all_finish() {
         let _: &dyn Sync = &numbers;
         for (number, sender) in (0..).zip(vec![sender; 3]) {
             thread::spawn(move || {
-                sender.blocking_send(number).unwrap();
-                if number < finishing {
+                if sender.blocking_send(number).is_ok() && number < finishing {
                     sender.finish();
                 }
             });
@@ -77,7 +76,7 @@ async fn neither_an_empty_part_nor_a_failure_looks_like_the_end() {
 
 #[test]
 fn a_synchronous_program_connects_once_and_calls_many_times() {
-    // `block_on` keeps its runtime for the whole process.
+    // `blocking` changes `block_on` for the whole process.
     if !blixard_harness::process::alone() {
         return;
     }
@@ -89,14 +88,10 @@ fn a_synchronous_program_connects_once_and_calls_many_times() {
         tokio::spawn(async move { (held, pending::<()>().await) });
         name(Way::Iroh.connect(&hub, None).await).await.unwrap();
     });
-    assert_eq!(
-        Arc::strong_count(&held),
-        1,
-        "a runtime without channels ends"
-    );
-    for way in [Way::Grpc, Way::Iroh] {
+    assert_eq!(Arc::strong_count(&held), 1, "the tasks end with the future");
+    for target in [hub.grpc_url().unwrap(), hub.ticket()] {
         let client =
-            NodeClient::new(block_on(way.connect(&hub, None))).with(Duration::from_secs(60));
+            NodeClient::new(connect(target).blocking().unwrap()).with(Duration::from_secs(60));
         let mut numbers = block_on(client.follow(0)).unwrap();
         for number in 0..3 {
             assert_eq!(
@@ -123,5 +118,21 @@ fn a_channel_whose_runtime_has_ended_works_or_names_the_cause() {
             |channel: &Channel| runtime().block_on(async { soon(name(channel.clone())).await });
         fails(call(&iroh), Code::FailedPrecondition, "runtime");
         assert_eq!(call(&grpc).unwrap(), "hub");
+    }
+}
+
+#[tokio::test]
+async fn one_sender_that_fails_ends_the_stream_while_another_lives() {
+    for code in [Code::Unknown, Code::Aborted] {
+        let (sender, numbers) = Streaming::<u32>::strict_channel(1);
+        let failing = sender.clone();
+        tokio::spawn(async move {
+            if code == Code::Aborted {
+                failing.fail(Status::aborted("")).await.unwrap();
+            }
+        });
+        let codes = numbers.map(|it| it.unwrap_err().code()).collect::<Vec<_>>();
+        assert_eq!(soon(codes).await, [code]);
+        fails(sender.send(1).await, Code::Cancelled, "");
     }
 }

@@ -1,7 +1,11 @@
 //! Calls that wait for their server, and subscriptions that outlive it.
 
-use blixard_rpc::{CallOptions, Group, Layer as _, Status, middleware::Retry};
-use futures_util::future::join_all;
+use blixard_rpc::{
+    CallOptions, Group, Layer as _, Status,
+    middleware::Retry,
+    transport::iroh::{EndpointAddr, IrohPeer},
+};
+use futures_util::{FutureExt as _, future::join_all};
 
 use super::*;
 
@@ -89,10 +93,7 @@ async fn a_subscription_continues_after_a_restart_without_gaps_or_repeats() {
         let client = NodeClient::new(way.connect(&server, None).await);
         let mut numbers = Streaming::resume(
             10,
-            move |from| {
-                let client = client.clone();
-                async move { client.follow(from).await }
-            },
+            async move |from| client.follow(from).await,
             |last| last + 1,
         );
         assert_eq!(numbers.next().await.unwrap().unwrap(), 10);
@@ -123,4 +124,36 @@ async fn a_subscription_ends_with_its_stream_or_with_a_lasting_error() {
         let items: Vec<_> = numbers.map(|it| it.map_err(|it| it.code())).collect().await;
         assert_eq!(items, Vec::from_iter((0..3).map(Ok).chain(end.map(Err))));
     }
+}
+
+#[tokio::test]
+async fn closing_a_channel_ends_the_calls_that_wait() {
+    let channel = connect("unix:/missing/a,unix:/missing/b")
+        .lazy()
+        .await
+        .unwrap();
+    let client = NodeClient::new(channel).with(CallOptions::new().wait_for_server());
+    let (waited, closed) = tokio::join!(biased; soon(client.name()), client.close());
+    closed.unwrap();
+    fails(waited, Code::FailedPrecondition, "closed");
+}
+
+#[tokio::test]
+async fn a_waiting_call_finds_a_member_while_another_is_being_dialled() {
+    let (server, silent) = (
+        start("first").await,
+        std::net::UdpSocket::bind("127.0.0.1:0").unwrap(),
+    );
+    let silent_at = EndpointAddr::new(server.id()).with_ip_addr(silent.local_addr().unwrap());
+    let group = Group::connect([
+        IrohPeer::from(silent_at).ticket(),
+        server.grpc_url().unwrap(),
+    ]);
+    let restart = stop(server).await;
+    let client = waiting(&[group.lazy().await.unwrap().channel()], 15).remove(0);
+    let (name, _) = tokio::join!(
+        client.name(),
+        sleep(Duration::from_millis(300)).then(|()| restart)
+    );
+    assert_eq!(name.unwrap(), "restarted");
 }

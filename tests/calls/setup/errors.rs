@@ -36,7 +36,7 @@ async fn unreachable_peers() {
         ),
         (
             unknown.clone(),
-            "no address is known for this key; use the peer's ticket, or let the peer publish its address",
+            "no address is known for this key; use the peer's ticket, or let the peer publish its address, and give the client the same lookup (`address_lookup`, `local_network`)",
         ),
         (
             foreign_address,

@@ -15,24 +15,30 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use crate::Outcome;
 
 pub(crate) fn run(args: &[String]) -> Outcome<()> {
-    let options = Options::parse(args, &["reverse", "agents", "group"], &["--agents N"])?;
+    let options = Options::parse(
+        args,
+        &["reverse", "group", "agents-raw", "agents-ours"],
+        &["--agents N"],
+    )?;
     if options.wants("reverse") {
         reverse()?;
     }
     if options.wants("group") {
         group()?;
     }
-    if options.wants("agents") {
-        // Each agent has its own sockets.
-        let mut files = getrlimit(Resource::Nofile);
-        files.current = files.maximum;
-        setrlimit(Resource::Nofile, files)?;
-        for count in options
-            .value("--agents")?
-            .map_or_else(|| vec![1000, 10_000], |it| vec![it])
-        {
-            agents("raw", count)?;
-            agents("ours", count)?;
+
+    // Each agent has its own sockets.
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files)?;
+    for count in options
+        .value("--agents")?
+        .map_or_else(|| vec![1000, 10_000], |it| vec![it])
+    {
+        for stack in ["raw", "ours"] {
+            if options.wants(&format!("agents-{stack}")) {
+                agents(stack, count)?;
+            }
         }
     }
     Ok(())

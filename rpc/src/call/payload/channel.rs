@@ -6,11 +6,12 @@ use std::{
     panic::resume_unwind,
     pin::Pin,
     sync::{Arc, OnceLock},
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
     thread,
 };
 
 use futures_core::Stream;
+use futures_util::task::AtomicWaker;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::status::{Result, Status};
@@ -21,15 +22,24 @@ use crate::status::{Result, Status};
 /// The function that created the sender determines the effect of dropping it.
 ///
 /// Clones feed the same stream, which ends when the last of them is gone. Where `finish` is required,
-/// each clone must call it.
+/// each clone must call it. A clone that fails ends the stream for all.
 pub struct Sender<T, E = Status> {
     items: mpsc::Sender<Result<T, E>>,
     /// Reason why the stream is incomplete. It needs no room in the buffer, and is set before
     /// `items` is dropped. A reader that has seen the end of the items therefore sees the reason.
-    interruption: Arc<OnceLock<&'static str>>,
+    interruption: Arc<Interruption>,
     /// Whether dropping the sender leaves the stream incomplete.
     must_finish: bool,
 }
+
+#[derive(Default)]
+struct Interruption {
+    reason: OnceLock<&'static str>,
+    reader: AtomicWaker,
+}
+
+// `Sender` had this auto trait in the release.
+impl std::panic::RefUnwindSafe for Interruption {}
 
 impl<T, E> Sender<T, E> {
     /// Sends one item. Waits while the buffer is full.
@@ -68,7 +78,7 @@ impl<T, E> Sender<T, E> {
         self.items.blocking_send(Ok(item)).map_err(|_| unread())
     }
 
-    /// Completes the stream after the items that were sent.
+    /// Completes the stream after the items that were sent, once all clones have done the same.
     pub fn finish(mut self) {
         self.must_finish = false;
     }
@@ -129,7 +139,8 @@ impl<T, E> Drop for Sender<T, E> {
         } else {
             return;
         };
-        let _ = self.interruption.set(reason);
+        let _ = self.interruption.reason.set(reason);
+        self.interruption.reader.wake();
     }
 }
 
@@ -173,7 +184,7 @@ pub(super) fn status_or_unwind<E: 'static>(status: Status) -> E {
 struct Receiver<T, E> {
     items: mpsc::Receiver<Result<T, E>>,
     /// `None` after the end was reported.
-    interruption: Option<Arc<OnceLock<&'static str>>>,
+    interruption: Option<Arc<Interruption>>,
     error: fn(Status) -> E,
 }
 
@@ -181,9 +192,26 @@ impl<T, E> Stream for Receiver<T, E> {
     type Item = Result<T, E>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Poll::Ready(ready!(self.items.poll_recv(cx)).or_else(|| {
-            let reason = *self.interruption.take()?.get()?;
-            Some(Err((self.error)(Status::unknown(reason))))
-        }))
+        let this = &mut *self;
+        let Some(interruption) = &this.interruption else {
+            return Poll::Ready(None);
+        };
+        let mut polled = this.items.poll_recv(cx);
+        if polled.is_pending() {
+            interruption.reader.register(cx.waker());
+        }
+        let reason = interruption.reason.get().copied();
+        if reason.is_some() {
+            // The other senders stop, and the buffered items are still read.
+            this.items.close();
+            if polled.is_pending() {
+                polled = this.items.poll_recv(cx);
+            }
+        }
+        if let Poll::Ready(None | Some(Err(_))) = polled {
+            this.items.close();
+            this.interruption = None;
+        }
+        polled.map(|item| item.or_else(|| Some(Err((this.error)(Status::unknown(reason?))))))
     }
 }

@@ -24,7 +24,7 @@ impl<T: Send + 'static, E: CallError> Streaming<T, E> {
     /// The [guide](crate::guide::streams) has an example.
     pub fn resume<P, F, Refused>(
         start: P,
-        open: impl FnMut(P) -> F + Send + 'static,
+        open: impl FnOnce(P) -> F + Clone + Send + 'static,
         after: impl FnMut(&T) -> P + Send + 'static,
     ) -> Self
     where
@@ -34,13 +34,13 @@ impl<T: Send + 'static, E: CallError> Streaming<T, E> {
     {
         let state = (start, after, open, None::<Self>);
         Self::new(stream::try_unfold(state, |state| async move {
-            let (position, mut after, mut open, mut current) = state;
+            let (position, mut after, open, mut current) = state;
             let mut failures = 0_u32;
             loop {
                 let began = Instant::now();
                 let opened = match current.take() {
                     Some(items) => Ok(items),
-                    None => open(position.clone()).await.map_err(Into::into),
+                    None => open.clone()(position.clone()).await.map_err(Into::into),
                 };
                 let status: Status = match opened {
                     Ok(mut items) => match items.next().await {

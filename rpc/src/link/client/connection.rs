@@ -113,6 +113,10 @@ impl<L: Link> Connection<L> {
         }
     }
 
+    pub(crate) fn is_busy(&self) -> bool {
+        self.state().is_busy()
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         self.state().is_silent.load(Ordering::Relaxed)
     }

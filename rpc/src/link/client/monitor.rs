@@ -62,7 +62,7 @@ async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
             () = busy_interval(state) => spread_over_loss(&lanes, &mut packets, &mut last_loss),
         }
     };
-    state.on_lost(&broken).await;
+    Box::pin(state.on_lost(&broken)).await;
 }
 
 async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
@@ -128,7 +128,8 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
         if silence.is_suspect() {
             state.suspect(silence.length());
         }
-        let now = silence.has_missed_probe() && (state.is_busy() || state.offer().is_some());
+        let now = silence.has_missed_probe() && state.is_busy()
+            || silence.is_suspect() && state.offer().is_some();
         calls_wait.send_if_modified(|before| mem::replace(before, now) != now);
     });
     let lost = tokio::select! {

@@ -4,7 +4,7 @@ use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use tokio::{
     task::JoinSet,
-    time::{sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 
 use super::{
@@ -81,14 +81,24 @@ pub(crate) async fn serve_in<L: Link, D: Dispatch>(
             until = &mut drains => break until,
         }
     };
+    // Boxed, so that open connections do not keep the memory of their shutdown.
+    Box::pin(shut_down(&state, &mut streams, until)).await;
+}
+
+async fn shut_down<L: Link, D: Dispatch>(
+    state: &Arc<State<L, D>>,
+    streams: &mut JoinSet<()>,
+    until: Instant,
+) {
     state.begin_drain();
     loop {
         tokio::select! {
             // New calls are still accepted as streams, and refused with a status.
             Ok((send, recv)) = state.link.accept_bi() => {
-                streams.spawn(serve_stream(Arc::clone(&state), send, recv));
+                streams.spawn(serve_stream(Arc::clone(state), send, recv));
             }
             ended = streams.join_next() => if ended.is_none() {
+                own_calls_end(state, until).await;
                 return state.link.close(state.drained_code(), "the server has shut down");
             },
             () = sleep_until(until) => {
@@ -103,13 +113,26 @@ pub(crate) async fn serve_in<L: Link, D: Dispatch>(
     }
 }
 
+/// Waits for the calls of this side to the client, which drains too.
+async fn own_calls_end<L: Link, D: Dispatch>(state: &State<L, D>, until: Instant) {
+    let idle = async {
+        while state.is_calling() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        _ = timeout_at(until, idle) => {}
+        _ = state.link.closed() => {}
+    }
+}
+
 /// Accepts a one-way stream, unless such streams carry the responses to calls of this side.
 async fn stray_stream<L: Link, D: Dispatch>(state: &State<L, D>) -> Result<L::Recv, Broken> {
     let mut stream = pin!(state.link.accept_uni());
     // The lock is held during the poll, so no call can have been made before it.
     poll_fn(|cx| match *state.direction() {
         Direction::Unknown(_) | Direction::Forward => stream.as_mut().poll(cx),
-        Direction::Both | Direction::Reverse => Poll::Pending,
+        Direction::Both(_) | Direction::Reverse => Poll::Pending,
     })
     .await
 }
@@ -133,7 +156,11 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
         }
     };
     tracing::debug!(%peer, ?silent, "closing the connection of a client that is silent");
-    let reason = format!("nothing came from the client for {silent:?} (`IrohServer::max_silence`)");
+    let reason = if Some(silent) < state.link.max_silence() {
+        "the client has exited: its port is closed".to_owned()
+    } else {
+        format!("nothing came from the client for {silent:?} (`IrohServer::max_silence`)")
+    };
     state.link.close(CloseCode::Unresponsive, &reason);
 }
 
@@ -145,7 +172,7 @@ async fn displaced<L: Link, D: Dispatch>(state: &State<L, D>) {
         let received = state.link.packets().received;
         let is_silent = || state.link.packets().received == received;
         probe(state);
-        if state.link.is_gone().await && is_silent() {
+        if Box::pin(state.link.is_gone()).await && is_silent() {
             return;
         }
         sleep(DISPLACE_AFTER).await;

@@ -31,11 +31,11 @@ use crate::{
 )]
 pub(crate) enum Direction {
     /// The first frame decides. The function receives the hello, if it contains an offer.
-    Unknown(Box<dyn FnOnce(Option<Hello>) + Send>),
+    Unknown(Box<dyn FnOnce(Option<Hello>) -> Self + Send>),
     /// Only the peer calls.
     Forward,
-    /// The peer has dialled, and takes calls too.
-    Both,
+    /// The peer has dialled, and takes calls too. The function returns whether such calls are in flight.
+    Both(Box<dyn Fn() -> bool + Send>),
     /// This side has dialled. Its client watches the peer.
     Reverse,
 }
@@ -87,19 +87,20 @@ impl<L: Link, D: Dispatch> State<L, D> {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns whether this side has calls in flight to the client.
+    pub(super) fn is_calling(&self) -> bool {
+        matches!(&*self.direction(), Direction::Both(is_busy) if is_busy())
+    }
+
     /// Handles the first frame of a stream. The lock keeps other streams from starting a handler
     /// before the first of these frames has taken effect.
     pub(super) fn on_first_frame(&self, hello: Option<Hello>) {
         let offer = hello.filter(|hello| hello.max_calls > 0);
-        let known = match offer {
-            Some(_) => Direction::Both,
-            None => Direction::Forward,
-        };
         let mut direction = self.direction();
-        match std::mem::replace(&mut *direction, known) {
+        *direction = match std::mem::replace(&mut *direction, Direction::Forward) {
             Direction::Unknown(begin) => begin(offer),
-            before => *direction = before,
-        }
+            known => known,
+        };
     }
 
     /// Creates the request of a Request frame for its [`method`](Self::method) and its [`deadline`].

@@ -8,13 +8,14 @@ use futures_util::future::select;
 use super::settings::LocalServer;
 use super::{
     group::Group,
-    settings::{Address, Settings, trimmed},
+    settings::{Address, Settings, split, trimmed},
 };
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::GrpcConnector;
 use crate::{
+    block_on::shared_runtime,
     dispatch::{BoxFuture, Channel, Connect},
     pool::{Pool, PoolConfig, RESTART_TIME},
     runner::{DualChannel, Prefer},
@@ -108,11 +109,7 @@ impl Group {
 
 impl<T> Connecting<T> {
     fn new(target: &dyn fmt::Display, wrap: fn(Channel) -> T) -> Self {
-        let target = trimmed(target);
-        // The path of a socket may contain a comma.
-        let is_list = !target.starts_with("unix:");
-        let targets = target.split(|c| matches!(c, '\n' | '\r') || c == ',' && is_list);
-        let targets = targets.map(str::to_owned).collect();
+        let targets = split(target);
         Self {
             settings: Settings {
                 targets,
@@ -126,6 +123,23 @@ impl<T> Connecting<T> {
     pub fn lazy(mut self) -> Self {
         self.settings.is_lazy = true;
         self
+    }
+
+    /// Connects from synchronous code. Make the calls with [`block_on`](crate::block_on), from any thread.
+    ///
+    /// The connection lives on a background thread, which runs until the process ends. From now on,
+    /// `block_on` uses the runtime of that thread, so tasks that it spawns outlive it.
+    ///
+    /// # Errors
+    /// Returns the errors of [`connect`].
+    ///
+    /// # Panics
+    /// Panics if it is called in an async task.
+    pub fn blocking(self) -> Result<T>
+    where
+        T: 'static,
+    {
+        shared_runtime().block_on(self.into_future())
     }
 
     /// Adds the address of the same server on the other transport: a URL for a ticket, or a ticket for a URL.
@@ -156,7 +170,7 @@ impl<T> Connecting<T> {
     /// [Offers](Self::offer) the services of `server`, with its limits on calls and memory.
     #[cfg(feature = "iroh")]
     pub fn offer_with(mut self, server: IrohServer) -> Self {
-        self.settings.offer = Some(server);
+        self.settings.offers.push(server);
         self
     }
 
@@ -296,15 +310,7 @@ impl Settings {
                 Ok(pooled(&pool, peer))
             }
             #[cfg(feature = "grpc")]
-            Address::Grpc(peer) => {
-                #[cfg(feature = "iroh")]
-                if self.has_offer() && self.other.is_none() {
-                    crate::explain::warn(&format!(
-                        "{peer} cannot call the offered services over gRPC; connect with its ticket"
-                    ));
-                }
-                Ok(pooled(&self.new_pool(self.grpc_connector(&peer)?), peer))
-            }
+            Address::Grpc(peer) => Ok(pooled(&self.new_pool(self.grpc_connector(&peer)?), peer)),
             Address::Group => Err(Status::internal("a single target is no group")),
         }
     }

@@ -6,7 +6,7 @@ use tokio::runtime::Handle;
 
 use super::{
     members::Members,
-    settings::{Address, Settings, trimmed},
+    settings::{Address, Settings, split},
 };
 use crate::{
     dispatch::{BoxFuture, Channel},
@@ -102,7 +102,7 @@ impl Group {
     /// Calls each member once. See [`Answers`].
     pub fn call_all<'a, T, E, F>(
         &self,
-        call: impl FnMut(Channel) -> F + Send + 'a,
+        call: impl FnOnce(Channel) -> F + Clone + Send + 'a,
     ) -> Answers<'a, String, T, E>
     where
         F: Future<Output = Result<T, E>> + Send + 'a,
@@ -125,7 +125,7 @@ fn parse(
     targets: impl IntoIterator<Item: fmt::Display>,
 ) -> Result<Vec<Address>> {
     let mut names = HashSet::new();
-    let targets = targets.into_iter().map(|it| trimmed(&it));
+    let targets = targets.into_iter().flat_map(|it| split(&it));
     let check = |(number, target): (usize, String)| {
         let problem = match settings.parse(&target) {
             _ if number > MAX_ADDRESSES => format!(

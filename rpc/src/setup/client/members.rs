@@ -1,6 +1,6 @@
 //! [`Members`]: opens the connections of a group, on any transport.
 
-use std::future::{pending, ready};
+use std::future::ready;
 
 #[cfg(feature = "iroh")]
 use tokio::sync::OnceCell;
@@ -74,7 +74,11 @@ impl Connect for std::sync::Arc<Members> {
             Member::Iroh(connection) => IrohConnector::closed(connection).await,
             #[cfg(feature = "grpc")]
             Member::Grpc(connection) => GrpcConnector::closed(connection).await,
-            Member::Memory(_) => pending().await,
+            Member::Memory(channel) => {
+                let mut states = channel.states();
+                while states.next().await.is_some_and(|it| it.is_connected()) {}
+                Status::unavailable("the server has closed its connection to itself")
+            }
         }
     }
 

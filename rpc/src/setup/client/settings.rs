@@ -44,7 +44,7 @@ pub(super) struct Settings {
     #[cfg(feature = "iroh")]
     pub(super) server: Option<LocalServer>,
     #[cfg(feature = "iroh")]
-    pub(super) offer: Option<IrohServer>,
+    pub(super) offers: Vec<IrohServer>,
     #[cfg(feature = "iroh")]
     pub(super) lookups: Lookups,
     #[cfg(feature = "grpc")]
@@ -58,8 +58,7 @@ pub(super) struct Settings {
 #[derive(Clone, Debug)]
 pub(crate) struct LocalServer {
     pub(crate) endpoint: EndpointHandle,
-    pub(crate) services: Channel,
-    pub(crate) peers: crate::peers::ConnectedPeers,
+    pub(crate) services: crate::server::Router,
     pub(crate) pool: Pool<IrohConnector>,
     pub(crate) connector: IrohConnector,
     pub(crate) network: NetworkConfig,
@@ -100,6 +99,12 @@ impl fmt::Debug for Address {
 
 impl Settings {
     pub(super) fn parse(&self, target: &str) -> Result<Address> {
+        #[cfg(feature = "iroh")]
+        if self.offers.len() > 1 {
+            return Err(Status::invalid_argument(
+                "a client has one offer: combine the services with `Router::new().add(..).add(..)`",
+            ));
+        }
         let scheme = target
             .split_once("://")
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
@@ -137,7 +142,7 @@ impl Settings {
 
     pub(super) const fn has_offer(&self) -> bool {
         #[cfg(feature = "iroh")]
-        return self.offer.is_some();
+        return !self.offers.is_empty();
         #[cfg(not(feature = "iroh"))]
         false
     }
@@ -148,6 +153,12 @@ impl Settings {
         allow(unused_variables, reason = "only TLS depends on the peer")
     )]
     pub(super) fn grpc_connector(&self, peer: &GrpcPeer) -> Result<GrpcConnector> {
+        #[cfg(feature = "iroh")]
+        if self.has_offer() && self.other.is_none() {
+            crate::explain::warn(&format!(
+                "{peer} cannot call the offered services over gRPC; connect with its ticket"
+            ));
+        }
         let connector = self.grpc.clone().unwrap_or_default();
         #[cfg(feature = "grpc-tls")]
         let connector = match &self.tls {
@@ -170,9 +181,13 @@ impl Settings {
             return None;
         };
         (server.endpoint.id() == peer.id()).then(|| {
-            let offer = self.offer.iter().map(|it| it.router().clone());
-            let memory = offer.fold(Memory::new(server.services.clone()), Memory::offer);
-            Channel::new(memory.join(&server.peers, peer.id()))
+            let (mut memory, mut peers) = (Memory::new(server.services.clone()), None);
+            if let Some(offer) = self.offers.first() {
+                memory = memory.offer_to(peer.id(), offer.router().clone());
+                // The server lists itself only if it can call itself back.
+                peers.clone_from(&server.services.peers);
+            }
+            Channel::new(memory.join(&peers.unwrap_or_default(), peer.id()))
         })
     }
 
@@ -227,7 +242,7 @@ impl Settings {
             .into_iter()
             .fold(connector, IrohConnector::liveness);
         Ok(self
-            .offer
+            .offers
             .iter()
             .cloned()
             .fold(connector, IrohConnector::offer))
@@ -250,6 +265,17 @@ impl Settings {
             Reach::Relays(relays.into_iter().collect())
         }
     }
+}
+
+/// Splits a list of targets at commas and line ends.
+pub(super) fn split(target: &dyn fmt::Display) -> Vec<String> {
+    let target = trimmed(target);
+    // The path of a socket may contain a comma.
+    let starts = ["unix:", "http:", "https:", "dns:", "endpoint"];
+    let is_target = |part: &str| starts.iter().any(|it| part.trim().starts_with(it));
+    let is_list = !target.starts_with("unix:") || target.split(',').skip(1).any(is_target);
+    let targets = target.split(|c| matches!(c, '\n' | '\r') || c == ',' && is_list);
+    targets.map(|it| trimmed(&it)).collect()
 }
 
 pub(super) fn trimmed(target: &dyn fmt::Display) -> String {

@@ -2,7 +2,7 @@
 //! one of several protocols behind [`iroh::protocol::Router`].
 
 use std::{
-    collections::{HashMap, hash_map::Entry},
+    collections::{HashMap, VecDeque, hash_map::Entry},
     fmt,
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     config::{ALPN, FAR_ALPN},
     congestion::Distance,
-    duplex::Served,
+    duplex::{STANDING_INTERVAL, Served},
     link::IrohLink,
     network::NetworkConfig,
     peer::IrohPeer,
@@ -315,7 +315,7 @@ impl IrohServer {
         let key = connection.remote_id();
         let standing = self.0.router.standing(&key.into());
         if standing == Some(Standing::Unknown) {
-            return self.serve_unknown(connection).await;
+            return Box::pin(self.serve_unknown(connection)).await;
         }
         let client = Client {
             peer: key,
@@ -567,9 +567,6 @@ pub const UNKNOWN_PEER_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of calls in flight of an unknown peer.
 const UNKNOWN_PEER_CALLS: u32 = 16;
 
-/// Interval in which the server checks whether the peer of an open connection is still known.
-const STANDING_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Maximum time for which a connection waits while the server or its peer is at the limit of connections.
 pub const PLACE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -675,27 +672,37 @@ async fn accept_loop(
     far: Option<Arc<ServerConfig>>,
     drained: Arc<Notify>,
 ) {
-    let mut handshakes = JoinSet::new();
+    let (mut handshakes, mut queue) = (JoinSet::new(), VecDeque::<(Instant, Incoming)>::new());
     let (mut ends, drained) = (false, drained.notified());
     tokio::pin!(drained);
     while !ends || !handshakes.is_empty() {
-        if handshakes.len() >= server.0.config.max_handshakes.max(1) {
-            handshakes.join_next().await;
-            continue;
-        }
         tokio::select! {
             () = &mut drained, if !ends => ends = true,
             incoming = endpoint.accept() => match incoming {
-                Some(incoming) if server.is_draining() => incoming.refuse(),
-                Some(incoming) => {
-                    handshakes.spawn(handshake(server.clone(), incoming, far.clone()));
-                }
+                Some(incoming) => queue.push_back((Instant::now(), incoming)),
                 None => return,
             },
             Some(_) = handshakes.join_next() => {}
         }
+        while let Some((since, incoming)) = queue.pop_front() {
+            if server.is_draining() {
+                incoming.refuse();
+            } else if since.elapsed() > HANDSHAKE_QUEUE_TIME {
+                incoming.ignore();
+            } else if handshakes.len() < server.0.config.max_handshakes.max(1) {
+                handshakes.spawn(handshake(server.clone(), incoming, far.clone()));
+            } else {
+                queue.push_front((since, incoming));
+                break;
+            }
+        }
     }
 }
+
+/// Time after which a waiting handshake is forgotten. Its client repeats the first packet, unless it
+/// has given up. An abandoned handshake would hold its place until the timeout, and when thousands
+/// of agents dial at once, the server would begin only such handshakes.
+const HANDSHAKE_QUEUE_TIME: Duration = Duration::from_secs(1);
 
 fn is_far(incoming: &Incoming) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());

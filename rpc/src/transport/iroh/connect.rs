@@ -31,7 +31,8 @@ use crate::{
 /// Default time for dialling a peer. It is extended if the connection to a relay takes long.
 ///
 /// A pool dials for up to 20 seconds, so that its first call survives an outage. It gives up after this
-/// time if the relays reject it, or if the peer's port is closed and no relay works.
+/// time if the relays reject it, or if the peer's port is closed and no relay works. A client that
+/// offers services dials for twice this time.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time for which a pool dials a silent peer: `MIN_CONNECT_TIMEOUT` of gRPC's connection back-off.
@@ -115,7 +116,7 @@ impl IrohConnector {
         if self.endpoint.is_orphaned() {
             return Err(Status::failed_precondition(
                 "the runtime on which the channel was connected has ended: keep that runtime, or \
-                 connect and call in `blixard_rpc::block_on`",
+                 use `connect(..).blocking()` in a synchronous program",
             ));
         }
         let unreachable = |why| {
@@ -195,7 +196,8 @@ impl IrohConnector {
     /// iroh reports neither a closed port nor a relay that fails. If the peer does not answer soon,
     /// this function therefore checks both itself. Silence without a known cause may be an outage.
     async fn expired(&self, peer: &EndpointAddr, relays: &[RelayUrl], outage: Duration) -> String {
-        let (began, mut limit) = (Instant::now(), self.timeout.unwrap_or(CONNECT_TIMEOUT));
+        let default = CONNECT_TIMEOUT * if self.offer.is_some() { 2 } else { 1 };
+        let (began, mut limit) = (Instant::now(), self.timeout.unwrap_or(default));
         let may_wait = self.timeout.is_none() && outage > limit;
         sleep(limit / 4).await;
         let ports = peer.ip_addrs().filter(|_| may_wait).take(MAX_CHECKS);
@@ -252,7 +254,12 @@ impl Connect for IrohConnector {
     type Connection = IrohConnection;
 
     async fn connect(&self, peer: &IrohPeer) -> Result<IrohConnection> {
-        let outage = OUTAGE_TIMEOUT.min(self.liveness.timeout);
+        // Clients with an offer all dial when their server restarts, and try again on their own. Further
+        // handshakes and checks of the port would overwhelm that server.
+        let outage = match self.offer {
+            Some(_) => Duration::ZERO,
+            None => OUTAGE_TIMEOUT.min(self.liveness.timeout),
+        };
         self.attempt(peer.address(), outage).await
     }
 

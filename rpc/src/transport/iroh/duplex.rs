@@ -3,9 +3,14 @@
 //! With calls in both directions, each side runs a server and a client of `link` on the same
 //! connection. The servers accept the bidirectional streams, and the clients the one-way streams.
 
-use std::{pin::pin, sync::Arc};
+use std::{
+    future::pending,
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use tokio::{runtime::Handle, sync::watch};
+use tokio::{runtime::Handle, sync::watch, time::sleep};
 
 use super::link::IrohLink;
 use crate::{
@@ -15,7 +20,7 @@ use crate::{
         self, CallCount, CloseCode, Connection, Direction, Drain, Limits, Link as _,
         LivenessConfig, Peaks, Services,
     },
-    peers::{Offer, Presence},
+    peers::{Presence, Session},
     server::Router,
 };
 
@@ -35,13 +40,20 @@ impl Served {
         let (presence, router) = self.router.for_connection(link.peer(), self.standing);
         let (begin, reverse, calls) = (presence.begin(), link.clone(), Arc::clone(&self.calls));
         let direction = Direction::Unknown(Box::new(move |hello| {
-            begin(hello.map(|hello| -> Offer {
-                let runtime = Handle::current();
-                Box::new(move || {
-                    let _entered = runtime.enter();
-                    Channel::new(Connection::to_client(reverse.reversed(None), hello, calls))
-                })
-            }));
+            let Some(hello) = hello else {
+                begin(None);
+                return Direction::Forward;
+            };
+            let (runtime, client) = (Handle::current(), Arc::new(OnceLock::new()));
+            let opened = Arc::clone(&client);
+            begin(Some(Box::new(move || {
+                let _entered = runtime.enter();
+                let open = || Connection::to_client(reverse.reversed(None), hello, calls);
+                Channel::new(opened.get_or_init(open).clone())
+            })));
+            Direction::Both(Box::new(move || {
+                client.get().is_some_and(Connection::is_busy)
+            }))
         }));
         self.run(link, presence, router, direction, drain)
     }
@@ -81,6 +93,25 @@ impl Served {
         tokio::select! {
             () = &mut served => presence.session.close(&link.end_reason()),
             reason = presence.session.closed() => link.close(CloseCode::Done, reason.message()),
+            () = roles_changed(&self.router, &presence.session, self.standing) => {
+                link.close(CloseCode::Done, "the roles of the peer have changed");
+                presence.session.close(&link.end_reason());
+            }
         }
     }
 }
+
+/// Resolves when a peer that can be called has received its first role, or has lost its last one.
+/// Such a connection has no idle timeout, and would be listed by its old standing for ever.
+async fn roles_changed(router: &Router, session: &Session, before: Option<Standing>) {
+    if before.is_none() {
+        return pending().await;
+    }
+    let has_role = |standing| standing >= Some(Standing::Member);
+    while !session.is_callable() || has_role(router.standing(session.peer())) == has_role(before) {
+        sleep(STANDING_INTERVAL).await;
+    }
+}
+
+/// Interval in which the server checks whether the peer of an open connection is still known.
+pub(super) const STANDING_INTERVAL: Duration = Duration::from_secs(10);

@@ -56,7 +56,7 @@ pub(crate) fn explain_bind(error: &BindError, address: Option<SocketAddr>) -> St
 fn before_handshake(error: &ConnectWithOptsError) -> Option<&'static str> {
     Some(match error {
         ConnectWithOptsError::NoAddress { .. } => {
-            "no address is known for this key; use the peer's ticket, or let the peer publish its address"
+            "no address is known for this key; use the peer's ticket, or let the peer publish its address, and give the client the same lookup (`address_lookup`, `local_network`)"
         }
         ConnectWithOptsError::SelfConnect { .. } => {
             "this is the caller's own key; give the client a key of its own, or connect through the running server"

@@ -16,7 +16,10 @@ use iroh::{
         Connection, ConnectionError, PathId, ReadError, RecvStream, SendStream, VarInt, WriteError,
     },
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 
 use super::{
     config::{
@@ -41,6 +44,9 @@ const CLOSE_LINGER: Duration = Duration::from_millis(500);
 
 /// Maximum number of streams that a server may open. The limit is needed because QUIC reserves memory for each permitted stream.
 const MAX_UNI_STREAMS: u32 = 16_384;
+
+/// Maximum number of silent clients whose ports this process checks at the same time.
+const MAX_CLIENT_CHECKS: usize = 64;
 
 /// QUIC connection of an iroh endpoint.
 #[derive(Clone, Debug)]
@@ -303,7 +309,10 @@ impl Link for IrohLink {
         };
         let is_proof = may_ask && !has_relay
             || port::is_own(address) && (self.endpoint.is_some() || self.max_silence.is_none());
-        is_proof && port::is_closed(address).await
+        // Each check takes a socket, and all clients of a server can fall silent at once.
+        static CHECKS: Semaphore = Semaphore::const_new(MAX_CLIENT_CHECKS);
+        let place = self.endpoint.is_none().then(|| CHECKS.try_acquire());
+        is_proof && place.as_ref().is_none_or(Result::is_ok) && port::is_closed(address).await
     }
 
     /// iroh derives no key for stateless resets from the identity, so a restarted server ignores the

@@ -32,6 +32,7 @@ async fn probe(address: SocketAddr) -> io::Result<()> {
     let socket = connected(address)?;
     for _ in 0..PROBES {
         socket.send(&[0])?;
+        socket.take_error()?.map_or(Ok(()), Err)?;
         sleep(INTERVAL).await;
         socket.take_error()?.map_or(Ok(()), Err)?;
     }

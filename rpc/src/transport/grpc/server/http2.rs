@@ -172,48 +172,48 @@ where
             Poll::Ready(Some(Ok(())))
         });
         tokio::select! {
-                    accepted = accepted => match accepted {
-                        Some(Ok(())) => {
-                            // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
-                            wakes.pause();
-                            start_batch(&mut batch, &connection, &mut shutdown);
-                        }
-                        Some(Err(error)) => {
-                            broke(&connection, &error);
-        connection.session.close(&format!("the connection broke: {error}"));
-                            return true;
-                        }
-                        None => return true,
-                    },
-                    () = KeepAliveMonitor::lost(&mut keep_alive) => {
-                        tracing::debug!(peer = %connection.peer, "a peer did not answer in time");
-        connection.session.close("the peer did not answer a ping in time");
-                        return false;
-                    }
-                    () = &mut demoted, if !is_demoted => {
-                        is_demoted = true;
-                        shutdown.begin();
-                    }
-                    step = shutdown.next() => match step {
-                        Step::Drain => {
-                            drains.store(true, Ordering::Relaxed);
-                            if connection.is_unknown() {
-                                receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
-                            }
-                            h2.graceful_shutdown();
-                        }
-                        Step::CloseIdle => closes_idle = true,
-                        Step::Abort => {
-                            closes_idle = true;
-                            connection.abort();
-                        }
-                        Step::Close => {
-                            h2.abrupt_shutdown(Reason::NO_ERROR);
-                            let closed = poll_fn(|cx| h2.poll_closed(cx));
-                            return timeout(LINGER, closed).await.is_ok();
-                        }
-                    }
+            accepted = accepted => match accepted {
+                Some(Ok(())) => {
+                    // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
+                    wakes.pause();
+                    start_batch(&mut batch, &connection, &mut shutdown);
                 }
+                Some(Err(error)) => {
+                    broke(&connection, &error);
+                    connection.session.close(&format!("the connection broke: {error}"));
+                    return true;
+                }
+                None => return true,
+            },
+            () = KeepAliveMonitor::lost(&mut keep_alive) => {
+                tracing::debug!(peer = %connection.peer, "a peer did not answer in time");
+                connection.session.close("the peer did not answer a ping in time");
+                return false;
+            }
+            () = &mut demoted, if !is_demoted => {
+                is_demoted = true;
+                shutdown.begin();
+            }
+            step = shutdown.next() => match step {
+                Step::Drain => {
+                    drains.store(true, Ordering::Relaxed);
+                    if connection.is_unknown() {
+                        receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
+                    }
+                    h2.graceful_shutdown();
+                }
+                Step::CloseIdle => closes_idle = true,
+                Step::Abort => {
+                    closes_idle = true;
+                    connection.abort();
+                }
+                Step::Close => {
+                    h2.abrupt_shutdown(Reason::NO_ERROR);
+                    let closed = poll_fn(|cx| h2.poll_closed(cx));
+                    return timeout(LINGER, closed).await.is_ok();
+                }
+            }
+        }
     }
 }
 
