@@ -1,6 +1,11 @@
 //! Generates stock tonic code from the checked-in `.proto` files. Tests compare these files with the traits that print
 //! them. Protoc is not needed.
 
+use blixard_rpc_build::{
+    Builder,
+    prost_build::{Service, ServiceGenerator},
+};
+
 fn main() {
     let folders = ["grpc/interop", "calls/message", "../services/proto"];
     for folder in folders {
@@ -23,4 +28,31 @@ fn main() {
         .extern_path(".google.protobuf.UInt64Value", "::core::primitive::u64")
         .compile_fds(descriptors)
         .expect("tonic's code is written");
+    let out = std::env::var("OUT_DIR").expect("cargo sets the folder");
+    Builder::new()
+        .default_bodies(true)
+        .beside(Box::new(OnlyShop(
+            tonic_prost_build::configure().service_generator(),
+        )))
+        .out_dir(out + "/imported")
+        .compile(
+            ["shop/v1/shop.proto", "bare.proto"],
+            ["grpc/imported/proto"],
+        )
+        .expect("the traits are written");
+}
+
+/// The code of tonic does not compile for the names in the other packages.
+struct OnlyShop(Box<dyn ServiceGenerator>);
+
+impl ServiceGenerator for OnlyShop {
+    fn generate(&mut self, service: Service, out: &mut String) {
+        if service.package == "shop.v1" {
+            self.0.generate(service, out);
+        }
+    }
+
+    fn finalize(&mut self, out: &mut String) {
+        self.0.finalize(out);
+    }
 }

@@ -1,14 +1,14 @@
 //! The command line as a whole, its completions and its man pages.
 
-use std::{ffi::OsString, fs, path::PathBuf};
+use std::{ffi::OsString, fs, iter::successors, path::PathBuf};
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
 use clap_complete::Shell;
 
 use crate::{
     commands::{
-        Bench, Call, Describe, Discover, Doctor, Expose, Health, Key, List, Ping, Proxy, Target,
-        Ticket,
+        Bench, Call, Describe, Discover, Doctor, Expose, Health, Import, Key, List, Ping, Proxy,
+        Target, Ticket,
     },
     error::{Error, Result},
     output::Output,
@@ -21,6 +21,9 @@ pub(crate) struct Cli {
     /// Print JSON, one value per line; errors go to standard error as JSON
     #[arg(long, global = true, help_heading = "Output")]
     pub(crate) json: bool,
+    /// Whether the command has `--insecure`.
+    #[arg(skip)]
+    pub(crate) is_insecure: bool,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -46,23 +49,44 @@ Environment:
 impl Cli {
     /// Parses a command line.
     pub(crate) fn of(arguments: impl Iterator<Item = OsString>) -> Result<Self, clap::Error> {
-        Self::try_parse_from(arguments.map(with_two_dashes))
+        let arguments: Vec<_> = arguments.collect();
+        let parse =
+            |is_long| Self::command().try_get_matches_from(with_two_dashes(&arguments, is_long));
+        let matches = match parse(is_of_grpcurl) {
+            // clap would name only one letter of `-some-flag`.
+            Err(error) if error.kind() == ErrorKind::UnknownArgument => parse(is_word),
+            parsed => parsed,
+        }?;
+        let mut cli = Self::from_arg_matches(&matches)?;
+        cli.is_insecure = successors(Some(&matches), |it| Some(it.subcommand()?.1))
+            .any(|it| matches!(it.try_get_one("insecure"), Ok(Some(true))));
+        Ok(cli)
     }
 }
 
-/// Accepts the flags of grpcurl in its own spelling, such as `-max-time`. Errors then name unsupported flags in full.
-fn with_two_dashes(argument: OsString) -> OsString {
-    const FLAGS: &str = "authority cacert cert connect-timeout emit-defaults format help import-path insecure key max-time msg-template plaintext \
-                         proto protoset protoset-out rpc-header servername unix";
-    let flag = argument.to_str().and_then(|it| it.strip_prefix('-'));
-    match flag.filter(|flag| {
-        FLAGS
-            .split(' ')
-            .any(|known| flag.split('=').next() == Some(known))
-    }) {
-        Some(flag) => format!("--{flag}").into(),
-        None => argument,
+/// Accepts long flags in the spelling of grpcurl, such as `-max-time`. Arguments after `--` stay as they are.
+fn with_two_dashes(arguments: &[OsString], is_long: fn(&str) -> bool) -> Vec<OsString> {
+    let mut arguments = arguments.to_vec();
+    for argument in arguments.iter_mut().take_while(|it| **it != "--") {
+        if let Some(flag) = argument.to_str().and_then(|it| it.strip_prefix('-'))
+            && flag.split('=').next().is_some_and(is_long)
+        {
+            *argument = format!("--{flag}").into();
+        }
     }
+    arguments
+}
+
+fn is_of_grpcurl(name: &str) -> bool {
+    const FLAGS: &str = "allow-unknown-fields authority cacert cert connect-timeout emit-defaults format help import-path insecure key \
+                         max-time msg-template plaintext proto protoset protoset-out rpc-header servername unix user-agent";
+    FLAGS.split(' ').any(|known| known == name)
+}
+
+fn is_word(name: &str) -> bool {
+    name.len() > 2
+        && !name.starts_with('-')
+        && name.chars().all(|c| c.is_ascii_lowercase() || c == '-')
 }
 
 #[derive(Debug, Subcommand)]
@@ -70,6 +94,7 @@ pub(crate) enum Command {
     List(List),
     Describe(Describe),
     Call(Call),
+    Import(Import),
     Health(Health),
     Ping(Ping),
     Doctor(Doctor),
@@ -112,6 +137,7 @@ impl Command {
             Self::List(command) => command.run(output).await,
             Self::Describe(command) => command.run(output).await,
             Self::Call(command) => command.run(output).await,
+            Self::Import(command) => command.run(output).await,
             Self::Health(command) => command.run(output).await,
             Self::Ping(command) => command.run(output).await,
             Self::Doctor(command) => command.run(output).await,

@@ -43,6 +43,14 @@ pub fn run() -> ExitCode {
     let cli = Cli::of(env::args_os()).unwrap_or_else(|error| error.exit());
     let output = Output::new(cli.json);
     start_log(&cli.command);
+    if cli.is_insecure {
+        let warning =
+            "the server is not verified, so others can read and change the calls; prefer --cacert";
+        output.aside(
+            &serde_json::json!({ "warning": warning }),
+            [format!("warning: {warning}")],
+        );
+    }
 
     // The command runs on this thread. Connections have their own threads, and stay alive while the reader of the output pauses.
     let runtime = runtime(cli.command.is_server())

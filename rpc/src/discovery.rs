@@ -156,7 +156,7 @@ impl Lookup {
                  5353: {error:#}"
             ))
         })?;
-        let services = announced.map(|router| list(router.services().map(|it| it.name)));
+        let services = announced.map(|router| list(router.names()));
         Ok(Self { mdns, services })
     }
 }

@@ -34,7 +34,6 @@ pub(crate) fn not_bound(address: std::net::SocketAddr, error: &std::io::Error) -
 }
 
 /// Warns of a setting or a fault that the operator should correct. Programs without a log also show the warning.
-#[cfg(feature = "iroh")]
 pub(crate) fn warn(reason: &str) {
     use std::io::Write as _;
 

@@ -131,6 +131,31 @@ impl ServiceDescriptor {
         proto::text(&self.info())
     }
 
+    /// Returns advice if the descriptor set seems to declare this service under another name.
+    pub(crate) fn misnamed(&self) -> Option<String> {
+        let set = <FileDescriptorSet as prost::Message>::decode(self.file_descriptor_set?).ok()?;
+        let own = self.name.rsplit_once('.').unwrap_or(("", self.name));
+        let mut similar = None;
+        for file in &set.file {
+            for service in &file.service {
+                let declared = (file.package(), service.name());
+                let has = |name| service.method.iter().any(|it| it.name() == name);
+                if declared == own {
+                    return None;
+                } else if declared.1.eq_ignore_ascii_case(own.1) {
+                    similar = Some(declared);
+                } else if !self.methods.is_empty() && self.methods.iter().all(|it| has(it.name())) {
+                    similar = similar.or(Some(declared));
+                }
+            }
+        }
+        similar.map(|(package, name)| format!(
+            "the descriptor set of {} has no such service; to use the one that it declares, write \
+             `#[iroh_service(package = {package:?}, name = {name:?})]`",
+            self.name
+        ))
+    }
+
     fn info(&self) -> ServiceInfo {
         ServiceInfo {
             name: self.name,

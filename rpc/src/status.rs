@@ -238,6 +238,11 @@ impl Status {
         self
     }
 
+    pub(crate) fn with_advice(mut self, advice: &str) -> Self {
+        self.0.message = format!("{}; {advice}", self.0.message);
+        self
+    }
+
     /// Returns the state of a channel that has failed for this reason.
     pub(crate) fn to_state(&self) -> ChannelState {
         ChannelState::Failed(OneLine(self.message()).to_string())

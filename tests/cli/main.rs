@@ -9,6 +9,7 @@ mod cluster;
 mod diagnosis;
 mod files;
 mod forwarding;
+mod grpcurl;
 mod guide;
 #[allow(dead_code, reason = "these tests have their own server")]
 #[path = "../foreign/program.rs"]

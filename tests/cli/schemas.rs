@@ -107,3 +107,35 @@ async fn two_messages_of_one_name_affect_only_their_services() {
     }
     explains(&post("Both/Mix", "{}").await);
 }
+
+#[tokio::test]
+async fn traits_are_imported_from_a_server_and_from_files() {
+    let user = User::with_server().await;
+    assert!(
+        user.ok("blixard import $TICKET --out pb --context")
+            .await
+            .contains("pb/mod.rs")
+    );
+    let code = user.ok("cat pb/foreign.v1.rs").await;
+    assert!(
+        code.contains("iroh_service(") && code.contains("cx: &"),
+        "{code}"
+    );
+    user.write(
+        "a.proto",
+        "syntax = 'proto3'; message M {}\n// Keys.\nservice KV { rpc Put(M) returns (M); }",
+    );
+    user.ok("blixard import --proto a.proto --out a").await;
+    let code = user.ok("cat a/_.rs").await;
+    assert!(
+        code.contains("/// Keys.") && code.contains("pub trait Kv {"),
+        "{code}"
+    );
+    user.write("pb/mod.rs", "// mine");
+    user.fails("blixard import $URL --out pb", 1, "was not generated")
+        .await;
+    user.write("a.proto", "syntax = 'proto3';\nmessage {");
+    user.fails("blixard import --proto a.proto --out a", 2, "a.proto:2:9")
+        .await;
+    assert_eq!(user.ok("cat a/_.rs").await, code);
+}

@@ -6,6 +6,7 @@
 mod config_file;
 mod connections;
 mod failures;
+mod imported;
 mod interop;
 mod overload;
 mod protocol;

@@ -49,6 +49,9 @@ pub(crate) struct Call {
     /// Print an empty request instead of calling
     #[arg(long, conflicts_with_all = ["request", "data"])]
     template: bool,
+    /// Ignore fields of the requests that the schema does not have
+    #[arg(long)]
+    allow_unknown_fields: bool,
     /// Also print the fields that have their default value
     #[arg(long, help_heading = "Output")]
     emit_defaults: bool,
@@ -68,6 +71,7 @@ impl Call {
 
     async fn call(&self, session: &Session, output: Output) -> Result<()> {
         let mut schema = Schema::open(&self.schema, session.connect()).await?;
+        schema.ignores_unknown = self.allow_unknown_fields;
         let method = schema.method(&self.method).await?;
         if self.template {
             let transcoder = Transcoder::new(method.input())

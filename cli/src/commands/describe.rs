@@ -9,14 +9,15 @@ use prost_types::FileDescriptorSet;
 use crate::{
     error::{Error, Result},
     output::Output,
-    schema::{Declaration, Schema, SchemaArgs},
+    schema::{Declaration, Schema, SchemaArgs, is_reflection, target_or_files},
     session::SessionArgs,
 };
 
 /// Show a service, a method, a message or an enum, and the types that it uses
 #[derive(Args, Debug)]
 #[command(
-    override_usage = "blixard describe [OPTIONS] <TARGET> <NAME>\n       blixard describe [OPTIONS] --proto <FILE> <NAME>",
+    mut_args(target_or_files),
+    override_usage = "blixard describe [OPTIONS] <TARGET> [NAME]\n       blixard describe [OPTIONS] --proto <FILE> [NAME]",
     after_help = "Examples:
   blixard describe \"$TICKET\" Greeter/Greet
   blixard describe --proto greeter.proto demo.v1.Greeting"
@@ -24,8 +25,7 @@ use crate::{
 pub(crate) struct Describe {
     #[command(flatten)]
     session: SessionArgs,
-    /// Name to describe; its package may be left out
-    #[arg(required_unless_present_any = ["proto", "descriptors"])]
+    /// Name to describe; its package may be left out [default: all services]
     name: Option<String>,
     /// Write the files that declare the name as a descriptor set, for --descriptors and for code generators
     #[arg(long, visible_alias = "protoset-out", value_name = "FILE")]
@@ -49,11 +49,23 @@ impl Describe {
 
     async fn print(&self, mut schema: Schema, output: Output) -> Result<()> {
         // Files need no target, so the name can be the first argument.
+        let first = self.session.target.target.as_deref();
         let name = self
             .name
             .as_deref()
-            .or(self.session.target.target.as_deref());
-        let declaration = schema.declaration(name.unwrap_or_default()).await?;
+            .or_else(|| first.filter(|_| self.schema.has_files()));
+        let mut named = Vec::new();
+        if let Some(name) = name {
+            named.push(schema.declaration(name).await?);
+        } else {
+            for (name, service) in schema.services().await? {
+                match service {
+                    _ if is_reflection(&name) => {}
+                    Ok(service) => named.push(Declaration::Service(service)),
+                    Err(error) => output.error(&error),
+                }
+            }
+        }
         if let Some(path) = &self.save {
             if path.is_file()
                 && !fs::read(path).is_ok_and(|old| {
@@ -67,13 +79,13 @@ impl Describe {
                     "it exists and is not a descriptor set; choose another name",
                 ));
             }
-            let set = declaration.files();
+            let set = Declaration::files(&named, &schema.pool);
             fs::write(path, schema.encode(&set))
                 .map_err(|error| Error::file("write", path, error))?;
             let names = set.file.iter().map(|file| file.name());
             return output.result(&names.clone().collect(), names);
         }
-        let declarations = declaration.with_types();
+        let declarations = Declaration::with_types(named);
         let (mut lines, mut current) = (Vec::new(), String::new());
         for (package, text) in declarations.iter().map(Declaration::text) {
             if package != current && !package.is_empty() {

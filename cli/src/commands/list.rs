@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use crate::{
     error::Result,
     output::{Output, table},
-    schema::{Schema, SchemaArgs, is_reflection, method_name},
+    schema::{Schema, SchemaArgs, is_reflection, method_name, target_or_files},
     session::SessionArgs,
 };
 
 /// List the services and methods of a target
 #[derive(Args, Debug)]
 #[command(
-    mut_args(|arg| if arg.get_id() == "target" { arg.required(false).required_unless_present_any(["proto", "descriptors"]) } else { arg }),
+    mut_args(target_or_files),
     after_help = "Examples:
   blixard list \"$TICKET\"
   blixard list http://localhost:50051 Greeter

@@ -7,6 +7,7 @@ mod discover;
 mod doctor;
 mod expose;
 mod health;
+mod import;
 mod key;
 mod list;
 mod ping;
@@ -16,6 +17,6 @@ mod ticket;
 
 pub(crate) use self::{
     bench::Bench, call::Call, describe::Describe, discover::Discover, doctor::Doctor,
-    expose::Expose, health::Health, key::Key, list::List, ping::Ping, proxy::Proxy, target::Target,
-    ticket::Ticket,
+    expose::Expose, health::Health, import::Import, key::Key, list::List, ping::Ping, proxy::Proxy,
+    target::Target, ticket::Ticket,
 };

@@ -1,6 +1,9 @@
 //! [`Schema`]: finds services, methods and types by name. It asks the server only for the files that a command needs.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
 
 use blixard_rpc::{
     Channel, Code, Layer as _, Status, middleware::Deadline, proto::EncodedFiles,
@@ -20,6 +23,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct Schema {
     pub(crate) pool: DescriptorPool,
+    /// Whether requests may have fields that the schema lacks.
+    pub(crate) ignores_unknown: bool,
     /// The files as they were read, by name. The pool has lost their editions.
     originals: BTreeMap<String, Bytes>,
     /// Full names, in order.
@@ -48,6 +53,7 @@ impl Schema {
         services.dedup();
         Ok(Self {
             pool: DescriptorPool::global(),
+            ignores_unknown: false,
             originals: BTreeMap::new(),
             services,
             reflection: Some(reflection),
@@ -57,6 +63,7 @@ impl Schema {
     pub(crate) fn of_files(args: &SchemaArgs) -> Result<Self> {
         let mut schema = Self {
             pool: DescriptorPool::global(),
+            ignores_unknown: false,
             originals: BTreeMap::new(),
             services: Vec::new(),
             reflection: None,
@@ -77,8 +84,13 @@ impl Schema {
 
     /// Returns the names of all services, each with its descriptor if the server describes it.
     pub(crate) async fn services(&mut self) -> Result<Vec<(String, Result<ServiceDescriptor>)>> {
+        self.load_all().await?;
         let mut services = Vec::new();
         for name in self.services.clone() {
+            if let Some(service) = self.pool.get_service_by_name(&name) {
+                services.push((name, Ok(service)));
+                continue;
+            }
             match self.service(&name).await {
                 Err(error)
                     if matches!(error.code, Some(Code::Unavailable | Code::DeadlineExceeded)) =>
@@ -89,6 +101,40 @@ impl Schema {
             }
         }
         Ok(services)
+    }
+
+    /// Adds the files of all services at once, because each addition copies the pool. If they do not
+    /// fit together, it adds none, and each service reports its own error later.
+    async fn load_all(&mut self) -> Result<()> {
+        let Some(reflection) = &mut self.reflection else {
+            return Ok(());
+        };
+        let (mut files, mut declared) = (BTreeMap::new(), HashSet::new());
+        for name in &self.services {
+            if declared.contains(name) || self.pool.get_service_by_name(name).is_some() {
+                continue;
+            }
+            let received = match reflection.encoded_files(name).await {
+                Err(status)
+                    if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) =>
+                {
+                    return Err(explain(status));
+                }
+                received => received.unwrap_or_default(),
+            };
+            for encoded in received {
+                let Ok(file) = decode_file(&encoded) else {
+                    return Ok(());
+                };
+                declared.extend(file.service.iter().map(|service| match file.package() {
+                    "" => service.name().to_owned(),
+                    package => format!("{package}.{}", service.name()),
+                }));
+                files.entry(file.name).or_insert(encoded);
+            }
+        }
+        let _ = self.add(files.into_values().collect());
+        Ok(())
     }
 
     pub(crate) async fn service(&mut self, typed: &str) -> Result<ServiceDescriptor> {

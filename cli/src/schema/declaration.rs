@@ -44,9 +44,9 @@ impl Declaration {
         }
     }
 
-    /// Returns this declaration and the types that it uses, except for well-known types and types that are nested in one of the others.
-    pub(crate) fn with_types(self) -> Vec<Self> {
-        let (mut names, mut all, mut next) = (HashSet::from([self.name()]), vec![self], 0);
+    /// Returns the declarations and the types that they use, except for well-known types and types that are nested in one of the others.
+    pub(crate) fn with_types(mut all: Vec<Self>) -> Vec<Self> {
+        let (mut names, mut next) = (all.iter().map(Self::name).collect::<HashSet<_>>(), 0);
         while let Some(used) = all.get(next).map(Self::uses) {
             all.extend(used.into_iter().filter(|it| {
                 !it.name().starts_with("google.protobuf.") && names.insert(it.name())
@@ -81,18 +81,19 @@ impl Declaration {
         }
     }
 
-    /// Returns the file of the declaration and all files that it imports.
-    pub(crate) fn files(&self) -> FileDescriptorSet {
-        let own = self.file();
-        let (mut names, mut next) = (HashSet::new(), vec![own.clone()]);
+    /// Returns the files of the declarations and all files that they import.
+    pub(crate) fn files(all: &[Self], pool: &DescriptorPool) -> FileDescriptorSet {
+        let (mut names, mut next) = (
+            HashSet::new(),
+            all.iter().map(Self::file).collect::<Vec<_>>(),
+        );
         while let Some(file) = next.pop() {
             if names.insert(file.name().to_owned()) {
                 next.extend(file.dependencies());
             }
         }
         // Many tools expect each file after its imports.
-        let mut rest: Vec<_> = own
-            .parent_pool()
+        let mut rest: Vec<_> = pool
             .file_descriptor_protos()
             .filter(|it| names.contains(it.name()))
             .collect();

@@ -45,6 +45,16 @@ pub(crate) struct SchemaArgs {
     descriptors: Vec<PathBuf>,
 }
 
+/// Makes the target of a command optional if files contain the schema.
+pub(crate) fn target_or_files(arg: clap::Arg) -> clap::Arg {
+    if arg.get_id() == "target" {
+        arg.required(false)
+            .required_unless_present_any(["proto", "descriptors"])
+    } else {
+        arg
+    }
+}
+
 impl SchemaArgs {
     pub(crate) const fn has_files(&self) -> bool {
         !self.proto.is_empty() || !self.descriptors.is_empty()

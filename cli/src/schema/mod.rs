@@ -12,6 +12,6 @@ pub(crate) use self::{
     cache::SchemaCache,
     catalog::{Schema, is_reflection, method_name},
     declaration::Declaration,
-    files::SchemaArgs,
+    files::{SchemaArgs, target_or_files},
     template::template,
 };

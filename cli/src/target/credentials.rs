@@ -103,11 +103,12 @@ impl Credentials {
         Ok(network)
     }
 
-    pub(super) fn tls(&self) -> Result<ClientTls> {
+    pub(super) fn tls(&self, is_insecure: bool) -> Result<ClientTls> {
         let read = |path: &Path| {
             text::read_file(path).map_err(|error| Error::file("read PEM from", path, error))
         };
         let mut tls = match &self.cacert {
+            _ if is_insecure => ClientTls::without_verification()?,
             Some(path) => ClientTls::new(read(path)?.as_bytes())
                 .map_err(|status| Error::file("use", path, status.message()))?,
             None => ClientTls::system_roots()

@@ -48,6 +48,15 @@ pub(crate) struct TargetArgs {
     /// Read host:port as http://host:port, as grpcurl does
     #[arg(long, help_heading = "Connection")]
     plaintext: bool,
+    /// Accept any certificate over https; anyone on the path can then read and change the calls
+    #[arg(long, conflicts_with = "plaintext", help_heading = "Connection")]
+    pub(crate) insecure: bool,
+    /// Authority of gRPC calls, and the default of --servername [default: that of the address]
+    #[arg(long, value_name = "HOST", help_heading = "Connection")]
+    authority: Option<String>,
+    /// Beginning of the user agent of gRPC calls
+    #[arg(long, value_name = "TEXT", help_heading = "Connection")]
+    user_agent: Option<String>,
 }
 
 impl TargetArgs {
@@ -75,27 +84,40 @@ impl TargetArgs {
             mut target,
             credentials,
         } = Saved::resolve(self.target.as_deref().unwrap_or_default())?;
-        if self.plaintext
+        let credentials = self.credentials.clone().or(credentials);
+        let has_tls = credentials.has_tls() || self.insecure;
+        if (self.plaintext || has_tls)
             && target.contains(':')
             && !target.contains("://")
             && !target.starts_with("unix:")
             && !target.starts_with("dns:")
         {
-            target.insert_str(0, "http://");
+            target.insert_str(
+                0,
+                if self.plaintext {
+                    "http://"
+                } else {
+                    "https://"
+                },
+            );
         }
-        let (mut address, credentials) = (
-            Address::parse(&target)?,
-            self.credentials.clone().or(credentials),
-        );
+        let mut address = Address::parse(&target)?;
+        if matches!(address, Address::Iroh(_))
+            && (self.authority.is_some() || self.user_agent.is_some())
+        {
+            return Err(Error::usage(
+                "--authority and --user-agent need the address of a gRPC server",
+            ));
+        }
         if let Address::Grpc(peer) = &mut address
             && target.starts_with("dns:")
-            && (self.plaintext || credentials.has_tls())
+            && (self.plaintext || has_tls)
         {
             *peer = peer.clone().with_tls(!self.plaintext);
         }
-        if credentials.has_tls() && !matches!(&address, Address::Grpc(peer) if peer.is_tls()) {
+        if has_tls && !matches!(&address, Address::Grpc(peer) if peer.is_tls()) {
             return Err(Error::usage(
-                "--cacert, --cert and --servername need an https:// address; for a relay, use --relay-ca",
+                "--insecure, --cacert, --cert and --servername need an https:// address; for a relay, use --relay-ca",
             ));
         }
         Ok((address, credentials))
@@ -134,7 +156,13 @@ impl TargetArgs {
                     .keep_alive(KeepAlive::default())
                     .keep_alive_without_calls(false);
                 if peer.is_tls() {
-                    connector = connector.tls(credentials.tls()?);
+                    connector = connector.tls(credentials.tls(self.insecure)?);
+                }
+                if let Some(authority) = &self.authority {
+                    connector = connector.authority(authority).map_err(Error::rejected)?;
+                }
+                if let Some(agent) = &self.user_agent {
+                    connector = connector.user_agent(agent).map_err(Error::rejected)?;
                 }
                 Transport::Grpc(self.pooled(connector, peer))
             }

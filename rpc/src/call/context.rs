@@ -131,10 +131,23 @@ impl Context {
         &self.0.metadata
     }
 
-    /// Returns the value of this type that server middleware has set with [`Request::set_extension`].
+    /// Returns the value of this type that server middleware has set with [`Request::set_extension`]. For values of
+    /// tonic and axum, use `http_extension`.
     #[must_use]
     pub fn extension<T: Any>(&self) -> Option<&T> {
         self.0.extensions.get()
+    }
+
+    /// Returns the value of this type that an interceptor of tonic, a layer of axum or their servers
+    /// have put into the HTTP request, such as the authenticated user.
+    ///
+    /// A value of [`extension`](Self::extension) takes precedence, so that a handler stays the same
+    /// when its login moves into a layer of the router.
+    #[cfg(feature = "grpc")]
+    #[must_use]
+    pub fn http_extension<T: Any + Send + Sync>(&self) -> Option<&T> {
+        self.extension()
+            .or_else(|| self.extension::<http::Extensions>()?.get())
     }
 
     /// Returns the time at which the call ends at the latest: the deadline that the caller sent, or else the method's own,

@@ -158,7 +158,8 @@ impl Request {
         self.extensions.insert(value);
     }
 
-    /// Returns the value of this type that was set with [`set_extension`](Self::set_extension).
+    /// Returns the value of this type that was set with [`set_extension`](Self::set_extension). The values of
+    /// tonic and axum are in the extension `http::Extensions`.
     #[must_use]
     pub fn extension<T: Any>(&self) -> Option<&T> {
         self.extensions.get()

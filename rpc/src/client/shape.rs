@@ -16,6 +16,7 @@ use crate::{
         Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
         Response, Side, Streaming,
     },
+    code::Code,
     dispatch::Dispatch,
     metadata::Metadata,
     method::MethodDescriptor,
@@ -64,7 +65,7 @@ impl<C: Dispatch> Client<C> {
                 })
                 .await
             }
-            Err(status) => Err(status),
+            Err(status) => Err(with_advice(method, status)),
         }
         .map_err(Status::returned)
     }
@@ -222,7 +223,7 @@ impl<C: Dispatch> Client<C> {
                 Some(request) => self.dispatch_again(call, request, delivery).await,
                 None => Err(status),
             },
-            result => Ok((result?, codec)),
+            result => Ok((result.map_err(|it| with_advice(call.method, it))?, codec)),
         }
     }
 
@@ -451,6 +452,16 @@ async fn unless_failed<T>(
         }
     })
     .await
+}
+
+/// Adds the likely cause if the server does not know a service that was declared from a schema.
+#[cold]
+fn with_advice(method: &MethodDescriptor, status: Status) -> Status {
+    let is_unknown = status.code() == Code::Unimplemented;
+    match is_unknown.then(|| method.service().misnamed()).flatten() {
+        Some(advice) => status.with_advice(&advice),
+        None => status,
+    }
 }
 
 /// Returns the status that the gRPC specification requires for a wrong number of messages.

@@ -69,18 +69,20 @@
 //! | `DateTime<Utc>` of chrono, `Timestamp` of jiff | `google.protobuf.Timestamp`, with the features `chrono` and `jiff` |
 //! | `()` | `google.protobuf.Empty` |
 //! | `Option<T>`, `Vec<T>` | `optional`, `repeated` |
+//! | `VecDeque<T>`, `HashSet<T>`, `BTreeSet<T>` | `repeated`; a set drops duplicates |
+//! | `[T; N]`; a list or set inside of another type, as in `Option<Vec<T>>` | `message ListOfT { repeated T values = 1; }`; an array of another length is an error |
 //! | `HashMap<K, V>`, `BTreeMap<K, V>` | `map` |
 //! | a `#[message]` type | the message or enum; for a struct around one value, such as `struct Id(u64)`, the value |
 //! | `#[convert(..)]` before any other type | the type to which [the attribute](macro@crate::message) converts it |
 //! | `Json<T>` (feature `json`), [`Postcard<T>`](crate::Postcard) around any serde type | `string`, `bytes` |
 //! | `#[prost]` before a type that prost 0.14 generated | the message; in postcard, its protobuf encoding |
-//! | `Box<T>` | `T` |
+//! | `Box<T>`, `Arc<T>` | `T`; shared values arrive as copies |
 //!
 //! An enum without data is declared in the package, and the names of its values begin with the name of the enum, such as `STATE_RUNNING`.
 //! With `#[within(Machine)]`, the enum is declared inside of that message, as in some published `.proto` files. The enum is then called
 //! `Machine.State`, and its value `RUNNING`. `#[proto_name("Other")]` sets the name of a type in protobuf.
 //!
-//! `Option`, `Vec` and maps cannot be nested, because protobuf has no such fields. A message cannot have two fields whose names are equal
+//! An `Option` or a map cannot be inside of another container; put it into a message. A message cannot have two fields whose names are equal
 //! in protobuf's JSON format, such as `foo_bar` and `fooBar`, because protoc rejects them.
 //!
 //! Default values are not sent, as in proto3. The encoding is identical to that of code that prost generates from the

@@ -101,7 +101,7 @@ where
 
 /// The rest of the way of a call: further layers, and the service or the connection.
 #[derive(Clone, Debug)]
-pub struct Next(Arc<Channel>);
+pub struct Next(pub(super) Arc<Channel>);
 
 impl Next {
     /// Continues the call.

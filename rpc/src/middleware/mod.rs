@@ -20,6 +20,8 @@ mod retry;
     allow(unused, reason = "no version is enabled")
 )]
 mod telemetry;
+#[cfg(feature = "grpc")]
+mod tower;
 mod trace;
 
 #[cfg(test)]
@@ -33,3 +35,6 @@ pub use limit::{Limit, Limited};
 pub use measure::{Measure, Measured};
 pub use retry::{Retried, Retry};
 pub use trace::{Trace, Traced};
+
+#[cfg(feature = "grpc")]
+pub use self::tower::{FromTower, from_tower};

@@ -2,7 +2,7 @@
 
 use std::{
     any::type_name,
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     fmt,
     hash::Hash,
     marker::PhantomData,
@@ -77,6 +77,46 @@ impl<K: Ord, V> Map<K, V> for BTreeMap<K, V> {
     fn put(&mut self, key: K, value: V) {
         self.insert(key, value);
     }
+}
+
+impl<K: Eq + Hash> Map<K, ()> for HashSet<K> {
+    const IS_SORTED: bool = false;
+
+    fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
+        if self.len() == self.capacity() {
+            input.budget().charge(table_bytes::<K>(self.len() + 1))?;
+            self.reserve(1);
+        }
+        Ok(())
+    }
+
+    fn reserve(&mut self, more: usize) {
+        self.reserve(more);
+    }
+
+    fn put(&mut self, key: K, (): ()) {
+        self.insert(key);
+    }
+}
+
+impl<K: Ord> Map<K, ()> for BTreeSet<K> {
+    const IS_SORTED: bool = true;
+
+    fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
+        let more = tree_bytes::<K>(self.len() + 1) - tree_bytes::<K>(self.len());
+        input.budget().charge(more)
+    }
+
+    fn reserve(&mut self, _: usize) {}
+
+    fn put(&mut self, key: K, (): ()) {
+        self.insert(key);
+    }
+}
+
+/// Returns whether a deserializer with this error type is that of this crate.
+pub(super) fn is_own<E>() -> bool {
+    type_name::<E>() == type_name::<DecodeError>()
 }
 
 /// Deserializes a list.
@@ -163,7 +203,7 @@ where
 /// deserializers cannot be trusted.
 fn room<T, E>(announced: Option<usize>) -> usize {
     let announced = announced.unwrap_or(0);
-    if type_name::<E>() == type_name::<DecodeError>() {
+    if is_own::<E>() {
         announced
     } else {
         announced.min(MAX_HINT_BYTES / size_of::<T>().max(1))

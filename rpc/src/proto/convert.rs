@@ -165,6 +165,28 @@ impl<T, C: Convert<T>> ConvertedField<C, One> for T {
     fn from(sent: C::Sent) -> Result<Self, String> {
         C::from(sent)
     }
+
+    // A list is sent as one value, not as a repeated field, because its parts cannot be converted.
+    fn put(&self, tag: u32, out: &mut BytesMut) {
+        let sent = C::to(self);
+        if !sent.is_default() {
+            sent.put_always(tag, out);
+        }
+    }
+
+    fn take(
+        slot: &mut Option<Self>,
+        wire: WireType,
+        input: &mut Input<'_>,
+    ) -> Result<(), DecodeError> {
+        input.expect(C::Sent::WIRE, wire)?;
+        *slot = Some(C::from(Value::take(None, input)?).map_err(DecodeError::malformed)?);
+        Ok(())
+    }
+
+    fn field_type(schema: &mut Schema) -> FieldType {
+        FieldType::Singular(C::Sent::value_type(schema))
+    }
 }
 
 #[diagnostic::do_not_recommend]

@@ -4,17 +4,17 @@
 use std::{
     collections::{BTreeMap, HashMap},
     hash::Hash,
+    sync::Arc,
 };
 
 use bytes::BytesMut;
-use prost::encoding::{WireType, key_len};
+use prost::encoding::WireType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
     DecodeError, FieldType, Input, Schema, ValueType,
-    collection::{Map, Part, deserialize_list, deserialize_map},
+    collection::{Map, Part, deserialize_map},
     encode::{key, nested},
-    length::announce,
     record::{record_functions, via},
 };
 
@@ -24,9 +24,9 @@ use super::{
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a single value in a message",
     label = "not a type that a message can hold here",
-    note = "values are bool, numbers, String, Vec<u8>, [u8; N], Bytes, Duration, SystemTime, Uuid, IP addresses, PathBuf, (), and Box of a value",
+    note = "values are bool, numbers, String, Vec<u8>, [u8; N], Bytes, Duration, SystemTime, Uuid, IP addresses, PathBuf, (), and Box, Arc, arrays, lists and sets of values",
     note = "a struct or enum of your own needs `#[message]`; a field of a type that prost 0.14 generated needs `#[prost]`, and one of any other type `#[convert(..)]`, `Json<T>` or `Postcard<T>`",
-    note = "Option, Vec and maps cannot be nested: put the inner one into a message"
+    note = "an Option or a map cannot be inside of another container: put it into a message; instead of `dyn Trait`, send an enum with `#[message]`"
 )]
 pub trait Value: Sized + Send + 'static {
     /// Wire type of the value.
@@ -77,6 +77,30 @@ pub trait Value: Sized + Send + 'static {
         Ok(())
     }
 
+    /// Writes the value as a whole field. Lists override this function and the next two.
+    #[doc(hidden)]
+    #[inline]
+    fn put_as_field(value: &Self, tag: u32, out: &mut BytesMut) {
+        if !value.is_default() {
+            value.put_always(tag, out);
+        }
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    fn take_as_field(
+        slot: &mut Option<Self>,
+        wire: WireType,
+        input: &mut Input<'_>,
+    ) -> Result<(), DecodeError> {
+        Self::take_checked(slot, wire, input)
+    }
+
+    #[doc(hidden)]
+    fn type_as_field(schema: &mut Schema) -> FieldType {
+        FieldType::Singular(Self::value_type(schema))
+    }
+
     /// Returns the value of a field that was not sent.
     #[doc(hidden)]
     fn absent(input: &mut Input<'_>) -> Result<Self, DecodeError>;
@@ -96,9 +120,9 @@ pub trait Value: Sized + Send + 'static {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a field of a message",
     label = "not a type that a field can have",
-    note = "fields are bool, numbers, String, Vec<u8>, [u8; N], Bytes, Duration, SystemTime, Uuid, IP addresses, PathBuf, types with `#[message]`, Box of such a type, and Option, Vec, HashMap and BTreeMap of all of these",
+    note = "fields are bool, numbers, String, Vec<u8>, [u8; N], Bytes, Duration, SystemTime, Uuid, IP addresses, PathBuf, types with `#[message]`, and Box, Arc, Option, arrays, lists, sets and maps of all of these",
     note = "a struct or enum of your own needs `#[message]`; a field of a type that prost 0.14 generated needs `#[prost]`, and one of any other type `#[convert(..)]`, `Json<T>` or `Postcard<T>`",
-    note = "Option, Vec and maps cannot be nested: put the inner one into a message"
+    note = "an Option or a map cannot be inside of another container: put it into a message; instead of `dyn Trait`, send an enum with `#[message]`"
 )]
 pub trait Field: Sized {
     record_functions!(ViaField);
@@ -143,9 +167,7 @@ pub trait Key: Value {}
 impl<T: Value> Field for T {
     #[inline]
     fn put(&self, tag: u32, out: &mut BytesMut) {
-        if !self.is_default() {
-            self.put_always(tag, out);
-        }
+        T::put_as_field(self, tag, out);
     }
 
     #[inline]
@@ -154,7 +176,7 @@ impl<T: Value> Field for T {
         wire: WireType,
         input: &mut Input<'_>,
     ) -> Result<(), DecodeError> {
-        T::take_checked(slot, wire, input)
+        T::take_as_field(slot, wire, input)
     }
 
     #[inline]
@@ -166,7 +188,7 @@ impl<T: Value> Field for T {
     }
 
     fn field_type(schema: &mut Schema) -> FieldType {
-        FieldType::Singular(T::value_type(schema))
+        T::type_as_field(schema)
     }
 
     #[inline]
@@ -219,69 +241,6 @@ impl<T: Value> Field for Option<T> {
     #[inline]
     fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Option::<Wire<T>>::deserialize(deserializer)?.map(|value| value.0))
-    }
-}
-
-impl<T: Value> Field for Vec<T> {
-    #[inline]
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        let min_bytes: usize = self.iter().map(T::min_put_bytes).sum();
-        if T::WIRE == WireType::LengthDelimited {
-            announce(min_bytes + self.len() * key_len(tag), out);
-            for value in self {
-                value.put_always(tag, out);
-            }
-        } else if !self.is_empty() {
-            key(tag, WireType::LengthDelimited, out);
-            nested(out, |out| {
-                announce(min_bytes, out);
-                self.iter().for_each(|value| value.put(out));
-            });
-        }
-    }
-
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        let values = slot.get_or_insert_default();
-        if wire == T::WIRE {
-            input.make_room(values)?;
-            values.push(T::take(None, input)?);
-            return Ok(());
-        }
-        // Packed encoding, which is the default for all types that are not length-delimited.
-        input.expect(WireType::LengthDelimited, wire)?;
-        input.within(|input| {
-            let count = match T::WIRE {
-                WireType::ThirtyTwoBit => input.rest().len() / 4,
-                WireType::SixtyFourBit => input.rest().len() / 8,
-                _ => input.rest().iter().filter(|byte| **byte < 0x80).count(),
-            };
-            input.budget().make_room(values, count)?;
-            while !input.is_empty() {
-                values.push(T::take(None, input)?);
-            }
-            Ok(())
-        })
-    }
-
-    #[inline]
-    fn finish(slot: Option<Self>, _: &mut Input<'_>) -> Result<Self, DecodeError> {
-        Ok(slot.unwrap_or_default())
-    }
-
-    fn field_type(schema: &mut Schema) -> FieldType {
-        FieldType::Repeated(T::value_type(schema))
-    }
-
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter().map(WireRef))
-    }
-
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserialize_list::<Wire<T>, _>(deserializer)
     }
 }
 
@@ -357,7 +316,7 @@ fn take_entry<K: Key, V: Value>(input: &mut Input<'_>) -> Result<(K, V), DecodeE
     while let Some((tag, wire)) = input.key()? {
         match tag {
             1 => <K as Field>::take(&mut key, wire, input)?,
-            2 => <V as Field>::take(&mut value, wire, input)?,
+            2 => V::take_checked(&mut value, wire, input)?,
             _ => input.skip(tag, wire)?,
         }
     }
@@ -412,52 +371,60 @@ impl<T: Value> Serialize for WireRef<'_, T> {
     }
 }
 
-/// A box is encoded like its content. Boxes make recursive messages possible.
-impl<T: Value> Value for Box<T> {
-    const WIRE: WireType = T::WIRE;
+/// A pointer is encoded like its content. Pointers make recursive messages possible.
+macro_rules! pointer {
+    ($pointer:ident, $bound:ident, $unwrap:expr) => {
+        impl<T: Value + $bound> Value for $pointer<T> {
+            const WIRE: WireType = T::WIRE;
 
-    #[inline]
-    fn is_default(&self) -> bool {
-        (**self).is_default()
-    }
+            #[inline]
+            fn is_default(&self) -> bool {
+                (**self).is_default()
+            }
 
-    #[inline]
-    fn put(&self, out: &mut BytesMut) {
-        Value::put(&**self, out);
-    }
+            #[inline]
+            fn put(&self, out: &mut BytesMut) {
+                Value::put(&**self, out);
+            }
 
-    #[inline]
-    fn take(old: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
-        input.budget().charge_many::<T>(1)?;
-        <T as Value>::take(old.map(|old| *old), input).map(Self::new)
-    }
+            #[inline]
+            fn take(old: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
+                input.budget().charge_many::<T>(1)?;
+                <T as Value>::take(old.and_then($unwrap), input).map(Self::new)
+            }
 
-    fn absent(input: &mut Input<'_>) -> Result<Self, DecodeError> {
-        input.budget().charge_many::<T>(1)?;
-        T::absent(input).map(Self::new)
-    }
+            fn absent(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+                input.budget().charge_many::<T>(1)?;
+                T::absent(input).map(Self::new)
+            }
 
-    fn value_type(schema: &mut Schema) -> ValueType {
-        T::value_type(schema)
-    }
+            fn value_type(schema: &mut Schema) -> ValueType {
+                T::value_type(schema)
+            }
 
-    #[inline]
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() {
-            Value::serialize(&**self, serializer)
-        } else {
-            (WireRef(&**self),).serialize(serializer)
+            #[inline]
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                if serializer.is_human_readable() {
+                    Value::serialize(&**self, serializer)
+                } else {
+                    (WireRef(&**self),).serialize(serializer)
+                }
+            }
+
+            #[inline]
+            fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                if deserializer.is_human_readable() {
+                    <T as Value>::deserialize(deserializer).map(Self::new)
+                } else {
+                    // A tuple with one element adds no bytes on the wire, and the deserializer of this crate charges for its elements.
+                    let (Wire(value),) = Deserialize::deserialize(deserializer)?;
+                    Ok(Self::new(value))
+                }
+            }
         }
-    }
-
-    #[inline]
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if deserializer.is_human_readable() {
-            <T as Value>::deserialize(deserializer).map(Self::new)
-        } else {
-            // A tuple with one element adds no bytes on the wire, and the deserializer of this crate charges for its elements.
-            let (Wire(value),) = Deserialize::deserialize(deserializer)?;
-            Ok(Self::new(value))
-        }
-    }
+    };
 }
+
+pointer!(Box, Send, |old| Some(*old));
+// A value that is being decoded is not shared yet.
+pointer!(Arc, Sync, Arc::into_inner);

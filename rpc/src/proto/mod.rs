@@ -17,6 +17,7 @@ pub mod field;
 mod fields;
 mod foreign;
 mod length;
+mod list;
 mod overhead;
 #[doc(hidden)]
 pub mod prost_field;

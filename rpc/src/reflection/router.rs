@@ -61,7 +61,8 @@ impl Router {
         services.sort_unstable_by_key(|service| service.name);
         let (set, undescribed) = partition(&services, file_descriptor_set);
         let files = Files::new(&set, &services);
-        let names = services.iter().map(|service| service.name).collect();
+        let mut names: Vec<_> = self.names().chain(own.map(|it| it.name)).collect();
+        names.sort_unstable();
         let answers = Answers::new(names, files, undescribed.clone());
         let router = self
             .add(V1Server::new(answers.clone()))
@@ -71,7 +72,7 @@ impl Router {
 
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn has_reflection(&self) -> bool {
-        self.services()
-            .any(|service| service.name.starts_with("grpc.reflection."))
+        self.names()
+            .any(|name| name.starts_with("grpc.reflection."))
     }
 }

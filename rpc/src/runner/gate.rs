@@ -61,10 +61,16 @@ impl Gate {
 
     fn admit(&self, request: &Request) -> Result<()> {
         // The router rejects unknown methods, on every transport.
-        let Some(method) = request.method.descriptor() else {
+        let service = match request.method.descriptor() {
+            Some(method) => Some(method.service().name),
+            None => self
+                .router
+                .as_ref()
+                .and_then(|it| it.undescribed_at(request.method.path())),
+        };
+        let Some(service) = service else {
             return Ok(());
         };
-        let service = method.service().name;
         match self.migration.moved_from(self.transport, service) {
             Some(revision) if !self.is_denied(request) => Err(self.redirect(service, revision)),
             _ => Ok(()),

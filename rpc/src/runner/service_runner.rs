@@ -279,7 +279,7 @@ pub(super) fn mistake(
     router: &Router,
     mode: Mode,
 ) -> Option<(String, String)> {
-    let names = || router.services().map(|service| service.name);
+    let names = || router.names();
     let of_service = |name: &str| format!("migration.services.{name:?}.carry");
     for (name, carry) in strategy.services() {
         if !names().any(|known| known == name) {

@@ -12,6 +12,7 @@ use crate::peers::Presence;
 use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
+    explain::warn,
     method::{MethodDescriptor, ServiceDescriptor},
     peers::{ConnectedPeers, Session},
     status::Result,
@@ -70,11 +71,10 @@ impl Router {
 
     #[track_caller]
     fn add_channel(mut self, descriptor: &'static ServiceDescriptor, dispatch: Channel) -> Self {
-        assert!(
-            self.services.find(descriptor.name).is_none(),
-            "the router has a service named {:?} already",
-            descriptor.name
-        );
+        self.assert_free(descriptor.name);
+        if let Some(advice) = descriptor.misnamed() {
+            warn(&advice);
+        }
         let entry = Entry {
             descriptor,
             dispatch,
@@ -85,17 +85,55 @@ impl Router {
         self.rebuild()
     }
 
+    /// Adds a service without a descriptor.
+    #[cfg(feature = "grpc")]
+    #[track_caller]
+    pub(crate) fn add_by_name(mut self, name: &'static str, channel: Channel) -> Self {
+        self.assert_free(name);
+        let by_path = Arc::make_mut(self.services.by_path.get_or_insert_default());
+        by_path.named.insert(name, channel);
+        self.rebuild()
+    }
+
+    #[track_caller]
+    fn assert_free(&self, name: &str) {
+        let is_free = self.services.find(name).is_none() && self.undescribed().all(|it| it != name);
+        assert!(is_free, "the router has a service named {name:?} already");
+    }
+
+    fn undescribed(&self) -> impl Iterator<Item = &'static str> {
+        self.services
+            .by_path
+            .iter()
+            .flat_map(|it| it.named.keys().copied())
+    }
+
+    /// Returns the names of all services, including those without a descriptor.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.services().map(|it| it.name).chain(self.undescribed())
+    }
+
+    /// Returns the service without a descriptor that receives this path.
+    pub(crate) fn undescribed_at(&self, path: &str) -> Option<&'static str> {
+        let name = service_of(path)?;
+        self.undescribed().find(|it| *it == name)
+    }
+
     /// Passes the calls of all services that the router does not have to `dispatch`, such as a [`Relay`](crate::Relay). The layers of the
     /// router receive these calls too.
     #[must_use]
     pub fn fallback(mut self, dispatch: impl Dispatch) -> Self {
-        self.services.fallback = Some(Channel::new(Checked(dispatch)));
+        Arc::make_mut(self.services.by_path.get_or_insert_default()).fallback =
+            Some(Channel::new(Checked(dispatch)));
         self.rebuild()
     }
 
     #[cfg(any(feature = "iroh", feature = "grpc"))]
-    pub(crate) const fn has_fallback(&self) -> bool {
-        self.services.fallback.is_some()
+    pub(crate) fn has_fallback(&self) -> bool {
+        self.services
+            .by_path
+            .as_ref()
+            .is_some_and(|it| it.fallback.is_some())
     }
 
     /// Lists the connections on which iroh and gRPC serve this router in `peers`.
@@ -253,13 +291,7 @@ impl Dispatch for Router {
 impl fmt::Debug for Router {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Router")
-            .field(
-                "services",
-                &self
-                    .services()
-                    .map(|service| service.name)
-                    .collect::<Vec<_>>(),
-            )
+            .field("services", &self.names().collect::<Vec<_>>())
             .field("layers", &self.layers.len())
             .finish()
     }
@@ -273,6 +305,13 @@ pub(crate) struct DryRun;
 #[derive(Clone, Default)]
 struct Services {
     table: Arc<Table>,
+    by_path: Option<Arc<ByPath>>,
+}
+
+/// The receivers of calls whose methods have no descriptor.
+#[derive(Clone, Default)]
+struct ByPath {
+    named: BTreeMap<&'static str, Channel>,
     fallback: Option<Channel>,
 }
 
@@ -315,12 +354,13 @@ impl Services {
         Ok((entry, method))
     }
 
-    /// Returns the fallback if no entry has the service of the request.
+    /// Returns the receiver of a request whose service has no entry.
     #[inline]
     fn fallback_for(&self, request: &Request) -> Option<&Channel> {
-        let fallback = self.fallback.as_ref()?;
+        let by_path = self.by_path.as_ref()?;
         let path = request.method.path();
-        (is_plain(path) && self.find(service_of(path)?).is_none()).then_some(fallback)
+        let name = service_of(path).filter(|name| is_plain(path) && self.find(name).is_none())?;
+        by_path.named.get(name).or(by_path.fallback.as_ref())
     }
 
     /// Returns the channel of the service, and resolves the method of the request.

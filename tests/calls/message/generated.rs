@@ -45,7 +45,10 @@ pub struct Wide {
     #[prost(enumeration = "Color", repeated, tag = "28")]
     pub colors: ::prost::alloc::vec::Vec<i32>,
     #[prost(btree_map = "string, uint64", tag = "29")]
-    pub counts: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub counts: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(btree_map = "int32, message", tag = "30")]
     pub by_number: ::prost::alloc::collections::BTreeMap<i32, Numbers>,
     #[prost(btree_map = "bool, enumeration(Color)", tag = "31")]
@@ -133,7 +136,10 @@ pub struct Tree {
     #[prost(message, optional, boxed, tag = "3")]
     pub left: ::core::option::Option<::prost::alloc::boxed::Box<Tree>>,
     #[prost(btree_map = "string, message", tag = "4")]
-    pub by_name: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, Tree>,
+    pub by_name: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Tree,
+    >,
 }
 /// The request of `Watch`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -166,22 +172,22 @@ pub struct KitchenManyRequest {
     pub name: ::prost::alloc::string::String,
     /// Location of the item.
     #[prost(btree_map = "string, message", tag = "7")]
-    pub by_name: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, Numbers>,
+    pub by_name: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Numbers,
+    >,
     #[prost(message, optional, tag = "8")]
     pub until: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// The response of `Many`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct KitchenManyResponse {
-}
+pub struct KitchenManyResponse {}
 /// The response of `Note`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct KitchenNoteResponse {
-}
+pub struct KitchenNoteResponse {}
 /// The request of `Look`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct KitchenLookRequest {
-}
+pub struct KitchenLookRequest {}
 /// Message with deprecated fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Old {
@@ -192,7 +198,10 @@ pub struct Old {
     #[prost(string, tag = "2")]
     pub label: ::prost::alloc::string::String,
     #[prost(btree_map = "string, uint64", tag = "3")]
-    pub prices: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub prices: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(message, optional, tag = "4")]
     pub way: ::core::option::Option<Way>,
 }
@@ -220,11 +229,20 @@ pub mod way {
 }
 /// Level of an item.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Level {
-}
+pub struct Level {}
 /// Nested message and enum types in `Level`.
 pub mod level {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Degree {
         None = 0,

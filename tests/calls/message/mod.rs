@@ -7,6 +7,7 @@ mod existing;
 mod golden;
 mod kinds;
 mod kitchen;
+mod lists;
 mod properties;
 mod schema;
 

@@ -231,6 +231,9 @@ async fn unexpected_unary_requests_have_the_errors_of_the_specification() {
     let cases = [
         ("PUT Target/Echo json", "{}", 405, "unknown", "POST"),
         ("GET Target/Echo?encoding=json&message=%7B%7D json", "", 405, "unknown", "POST"),
+        ("GET Target/Nothing json", "", 404, "unimplemented", "no method"),
+        ("POST Nothing/Echo x-www-form-urlencoded", "{}", 404, "unimplemented", "no method"),
+        ("POST Target/Echo json", r#"{"data": "#, 400, "invalid_argument", "JSON"),
         ("POST Target/Nothing json", "{}", 404, "unimplemented", "no method"),
         ("POST Nothing/Echo connect+proto", "", 404, "unimplemented", "no service"),
         ("POST Target/Echo x-www-form-urlencoded", "{}", 415, "unknown", "application/json"),
@@ -309,6 +312,8 @@ async fn refused_callers_learn_nothing_about_the_schema() {
     })))
     .await;
     for method in ["Tree", "Drip", "Nothing"] {
+        let reply = send(&server, &format!("GET Target/{method} json"), b"").await;
+        assert_eq!(reply.0.status, 405, "{method}");
         let reply = send(&server, &format!("POST Target/{method} json"), b"[]").await;
         assert_eq!(
             reply.json(),

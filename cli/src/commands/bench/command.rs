@@ -40,6 +40,9 @@ pub(crate) struct Bench {
     /// Maximum number of calls in flight
     #[arg(short, long, value_name = "CALLS", default_value_t = 50, value_parser = value_parser!(u32).range(1..=100_000))]
     concurrency: u32,
+    /// Number of connections, which the calls use in turn
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = value_parser!(u16).range(1..=1000))]
+    connections: u16,
     /// Start this many calls per second [default: as many as possible]
     #[arg(short, long, visible_alias = "rps", value_name = "CALLS", value_parser = value_parser!(u32).range(1..))]
     rate: Option<u32>,
@@ -55,14 +58,19 @@ pub(crate) struct Bench {
 
 impl Bench {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
-        let session = self.session.open(None).await?;
-        let result = self.measure(&session, output).await;
-        session.remote.close().await;
-        result.map_err(|error| session.remote.advise(error))
+        let mut sessions = Vec::new();
+        for _ in 0..self.connections {
+            sessions.push(self.session.open(None).await?);
+        }
+        let result = self.measure(&sessions, output).await;
+        for session in &sessions {
+            session.remote.close().await;
+        }
+        result.map_err(|error| sessions[0].remote.advise(error))
     }
 
-    async fn measure(&self, session: &Session, output: Output) -> Result<()> {
-        let load = Arc::new(self.prepare(session).await?);
+    async fn measure(&self, sessions: &[Session], output: Output) -> Result<()> {
+        let load = Arc::new(self.prepare(sessions).await?);
         let callers: JoinSet<_> = (0..self.concurrency)
             .map(|_| Arc::clone(&load).run())
             .collect();
@@ -101,9 +109,9 @@ impl Bench {
         }
     }
 
-    async fn prepare(&self, session: &Session) -> Result<Load> {
+    async fn prepare(&self, sessions: &[Session]) -> Result<Load> {
         let find = async {
-            let mut schema = Schema::open(&self.schema, session.connect()).await?;
+            let mut schema = Schema::open(&self.schema, sessions[0].connect()).await?;
             schema
                 .method(&self.method)
                 .await
@@ -125,8 +133,12 @@ impl Bench {
                 "the input is empty; write {} for an empty request",
             ));
         }
+        let mut channels = Vec::new();
+        for session in sessions {
+            channels.push(session.connect().await?);
+        }
         Ok(Load {
-            channel: session.connect().await?,
+            channels,
             path: format!("/{}", method_name(&method)).into(),
             requests: requests.into(),
             is_stream: method.is_client_streaming(),

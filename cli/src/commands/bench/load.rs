@@ -25,7 +25,7 @@ use super::results::Results;
 
 /// State that the callers share.
 pub(super) struct Load {
-    pub(super) channel: Channel,
+    pub(super) channels: Vec<Channel>,
     pub(super) path: Arc<str>,
     pub(super) requests: Arc<[Bytes]>,
     pub(super) is_stream: bool,
@@ -85,7 +85,8 @@ impl Load {
         };
         let mut request = Request::by_path(Arc::clone(&self.path), body);
         request.deadline = self.timeout.map(|timeout| Instant::now() + timeout);
-        let mut responses = self.channel.dispatch(request).await?.body;
+        let channel = &self.channels[number as usize % self.channels.len()];
+        let mut responses = channel.dispatch(request).await?.body;
         while poll_fn(|cx| responses.poll_batch(cx))
             .await
             .transpose()?

@@ -1,7 +1,5 @@
 //! The arguments, and the steps that all transports share.
 
-use std::time::Duration;
-
 use blixard_rpc::{
     Channel, Code, Dispatch as _, Layer as _,
     call::{Body, Request},
@@ -18,7 +16,7 @@ use crate::{
     output::Output,
     schema::is_reflection,
     session::{Session, SessionArgs},
-    target::Transport,
+    target::{TargetArgs, Transport},
 };
 
 /// Find out step by step why a target is unreachable, and what to do
@@ -33,18 +31,19 @@ pub(crate) struct Doctor {
 
 impl Doctor {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
-        let (report, limit) = (Report(output), self.session.target.step_timeout());
+        let report = Report(output);
         self.session
             .target
             .resolve()
             .map_err(|error| report.fail(error.exit, "target", error.message))?;
         self.session
-            .run(async |session| examine(session, limit, report).await)
+            .run(async |session| examine(session, &self.session.target, report).await)
             .await
     }
 }
 
-async fn examine(session: &Session, limit: Duration, report: Report) -> Result<()> {
+async fn examine(session: &Session, target: &TargetArgs, report: Report) -> Result<()> {
+    let limit = target.step_timeout();
     let advice = match &session.remote.0 {
         Transport::Iroh {
             channel,
@@ -61,7 +60,7 @@ async fn examine(session: &Session, limit: Duration, report: Report) -> Result<(
             advice
         }
         Transport::Grpc(channel) => {
-            grpc::examine(channel, limit, report).await?;
+            grpc::examine(channel, limit, target.insecure, report).await?;
             "pass a certificate with --cert, or a token with -H".to_owned()
         }
     };

@@ -18,6 +18,7 @@ use crate::error::{Exit, Result};
 pub(super) async fn examine(
     channel: &PooledChannel<GrpcConnector>,
     limit: Duration,
+    is_insecure: bool,
     report: Report,
 ) -> Result<()> {
     let peer = channel.peer();
@@ -42,7 +43,9 @@ pub(super) async fn examine(
     })?;
     report.ok(
         "handshake",
-        if peer.is_tls() {
+        if is_insecure {
+            "HTTP/2 over TLS, with a certificate that was not verified"
+        } else if peer.is_tls() {
             "HTTP/2 over TLS, with a trusted certificate"
         } else {
             "HTTP/2 without encryption"

@@ -20,8 +20,9 @@ impl<'a> Container<'a> {
         let arguments = arguments(last);
         let is_bytes = last.ident == "Vec"
             && matches!(arguments[..], [Type::Path(byte)] if byte.path.is_ident("u8"));
-        let is_container = ["Option", "Vec", "HashMap", "BTreeMap"]
+        let is_container = LISTS
             .iter()
+            .chain(&["Option", "HashMap", "BTreeMap"])
             .any(|name| last.ident == name);
         (is_container && !is_bytes && !arguments.is_empty()).then_some(Self {
             ident: &last.ident,
@@ -29,10 +30,13 @@ impl<'a> Container<'a> {
         })
     }
 
-    /// Returns the type arguments that are containers themselves.
+    /// Returns the type arguments that are an `Option` or a map. Lists may be nested.
     pub(super) fn nested(&self) -> impl Iterator<Item = (&'a Type, Self)> {
         self.arguments
             .iter()
             .filter_map(|ty| Some((*ty, Self::of(ty)?)))
+            .filter(|(_, inner)| LISTS.iter().all(|list| inner.ident != list))
     }
 }
+
+const LISTS: [&str; 4] = ["Vec", "VecDeque", "HashSet", "BTreeSet"];

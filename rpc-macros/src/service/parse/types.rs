@@ -14,7 +14,11 @@ pub(super) use crate::types::{arguments, named, peel};
 pub(super) fn form(ty: &Type) -> Form {
     if is_field(ty) {
         Form::Field
-    } else if EITHER.iter().any(|name| named(ty, name).is_some()) {
+    } else if EITHER
+        .iter()
+        .chain(&CONTAINERS)
+        .any(|name| named(ty, name).is_some())
+    {
         Form::Either
     } else {
         Form::Message
@@ -27,16 +31,24 @@ fn is_field(ty: &Type) -> bool {
     }
     let bytes = named(ty, "Vec").map(arguments);
     let is_bytes = matches!(bytes.as_deref(), Some([item]) if named(item, "u8").is_some());
-    !is_bytes && FIELDS.iter().any(|name| named(ty, name).is_some())
+    let is_generic = |name| named(ty, name).is_some_and(|it| !arguments(it).is_empty());
+    !is_bytes
+        && (CONTAINERS.into_iter().any(is_generic)
+            || FIELDS.iter().any(|name| named(ty, name).is_some()))
 }
 
-/// Types that cannot be messages: they have parameters, or are types of the language.
-const FIELDS: [&str; 11] = [
-    "Vec", "Option", "HashMap", "BTreeMap", "i8", "i16", "u8", "u16", "usize", "isize", "char",
-];
+/// Types that cannot be messages if they have parameters. Schemas have messages with these names.
+const CONTAINERS: [&str; 4] = ["Vec", "Option", "HashMap", "BTreeMap"];
+
+/// Types of the language, which cannot be messages.
+const FIELDS: [&str; 7] = ["i8", "i16", "u8", "u16", "usize", "isize", "char"];
 
 /// Names of types without a message that messages can have as well, such as `prost_types::Duration`.
-const EITHER: [&str; 15] = [
+const EITHER: [&str; 19] = [
+    "Arc",
+    "VecDeque",
+    "HashSet",
+    "BTreeSet",
     "Duration",
     "SystemTime",
     "Timestamp",

@@ -470,6 +470,46 @@ impl Schema {
         self.types[self.last].name.clone()
     }
 
+    /// Declares the message that holds a list where protobuf allows only a single value.
+    pub(crate) fn list_of(
+        &mut self,
+        element: ValueType,
+        field_type: fn(&mut Self) -> FieldType,
+    ) -> ValueType {
+        let described = self.name_of(element);
+        let own = described
+            .strip_prefix(&self.full_name(""))
+            .unwrap_or(described);
+        let words = own
+            .split(|it: char| !it.is_ascii_alphanumeric())
+            .filter(|it| !it.is_empty());
+        let words: String = words
+            .map(|it| it[..1].to_ascii_uppercase() + &it[1..])
+            .collect();
+        let (name, of) = (
+            self.full_name(&format!("ListOf{words}")),
+            FieldType::Repeated(element),
+        );
+        // All kinds of lists with the same elements share the message.
+        let is_same = |it: &TypeEntry| {
+            it.rust == "a nested list"
+                && matches!(&it.body, Body::Message(fields) if fields[0].of == of)
+        };
+        self.last = self.types.iter().position(is_same).unwrap_or_else(|| {
+            let info = FieldInfo::new("values", "", 1, field_type);
+            self.types.push(TypeEntry {
+                name,
+                rust: "a nested list".into(),
+                docs: "".into(),
+                reserved: Reserved::NOTHING,
+                deprecated: false,
+                body: Body::Message(vec![Field { info, of }]),
+            });
+            self.types.len() - 1
+        });
+        ValueType::named(Type::Message, self.last)
+    }
+
     /// Declares a message for a request or response that is a field or nothing, and returns its full name. Returns `described` for all
     /// other types.
     ///

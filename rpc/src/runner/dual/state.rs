@@ -53,7 +53,7 @@ pub(super) struct ChannelState<I, G> {
     /// Whether `redirects` has any entries.
     has_redirects: AtomicBool,
     /// Services that a server has redirected to another transport.
-    redirects: RwLock<HashMap<&'static str, Redirect>>,
+    redirects: RwLock<HashMap<Box<str>, Redirect>>,
     /// Total size of the requests that are kept for being sent again, in bytes.
     pub(super) kept_bytes: Arc<AtomicUsize>,
 }
@@ -147,11 +147,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
 
     /// Records that a side has redirected a service.
     pub(super) fn redirected(&self, method: &Method, to: Transport) {
-        // Only services that are known here are remembered. Names from peers could fill the memory.
-        let Some(method) = method.descriptor() else {
-            return;
-        };
-        let name = method.service().name;
+        let name = service_of(method);
         let redirect = Redirect {
             to,
             retry_at: Instant::now() + REDIRECT_INTERVAL,
@@ -160,7 +156,11 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
             .redirects
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        let before = all.insert(name, redirect);
+        // The callers of a relay choose the names, which could fill the memory.
+        if method.descriptor().is_none() && all.len() >= MAX_REDIRECTS && !all.contains_key(name) {
+            return;
+        }
+        let before = all.insert(name.into(), redirect);
         self.has_redirects.store(true, Ordering::Release);
         drop(all);
         if before.is_none_or(|before| before.to != to) {
@@ -174,10 +174,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
 
     /// Records that a side accepts a service again that it had redirected.
     pub(super) fn redirect_ended(&self, method: &Method, by: Transport) {
-        let Some(method) = method.descriptor() else {
-            return;
-        };
-        let name = method.service().name;
+        let name = service_of(method);
         let mut all = self
             .redirects
             .write()
@@ -438,6 +435,9 @@ fn service_of(method: &Method) -> &str {
             .unwrap_or_default(),
     }
 }
+
+/// Number of redirects from which those of services without a descriptor are not remembered.
+const MAX_REDIRECTS: usize = 1024;
 
 fn log_event(event: &Event) {
     match event {

@@ -18,7 +18,10 @@
 //! |---|---|
 //! | Serve a router | [`GrpcServer`], with an address or a [`Listener`], limits, TLS, gRPC-Web, reflection and graceful shutdown |
 //! | Serve beside other services in tonic's own `Server` | the generated `GreeterServer`, or a [`GrpcService`] to set options |
-//! | Serve tonic services beside a router | [`GrpcServer::add_service`] |
+//! | Serve in an axum application, also with gRPC-Web and Connect | [`GrpcServer::into_service`] |
+//! | Serve tonic services on all transports | [`Router::add_tonic`](crate::Router::add_tonic) |
+//! | Give a tonic client any channel | [`Channel::into_tonic`](crate::Channel::into_tonic) |
+//! | Serve tonic services over gRPC alone, outside of the layers | [`GrpcServer::add_service`] |
 //! | Call a server | [`GrpcConnector`], alone or in a [`Pool`](crate::Pool) |
 //! | Call over tonic's `Channel`, with its load balancing or its layers | [`Grpc`] |
 //!
@@ -67,6 +70,7 @@ mod server;
 mod socket;
 #[cfg(feature = "grpc-tls")]
 mod tls;
+mod tonic_code;
 
 #[cfg(feature = "grpc-web")]
 pub use self::server::Origins;
@@ -80,5 +84,6 @@ pub use self::{
         SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
     },
     protocol::{Compressing, Compression, Encoding, MAX_DETAILS_HEADER_BYTES},
-    server::{GrpcHandle, GrpcServer, GrpcService, Listener},
+    server::{GrpcHandle, GrpcServer, GrpcService, Listener, MountedServer},
+    tonic_code::TonicChannel,
 };

@@ -31,5 +31,4 @@ pub struct RenameRequest {
     pub was: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RenameResponse {
-}
+pub struct RenameResponse {}

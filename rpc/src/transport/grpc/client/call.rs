@@ -91,6 +91,8 @@ impl MessageOptions {
 pub(crate) struct Origin {
     pub(crate) scheme: Option<Scheme>,
     pub(crate) authority: Option<Authority>,
+    /// Precedes the path of each method.
+    pub(crate) prefix: Option<PathAndQuery>,
 }
 
 /// A call whose request was created and whose response has not arrived yet.
@@ -161,6 +163,9 @@ fn head(
     let mut head = http::Request::new(());
     *head.method_mut() = HttpMethod::POST;
     *head.uri_mut() = uri(&request.method, origin)?;
+    if let Some(prefix) = &origin.prefix {
+        *head.uri_mut() = prefixed(prefix, head.uri())?;
+    }
     *head.version_mut() = http::Version::HTTP_2;
     let headers = head.headers_mut();
     headers.reserve(3 + request.metadata.len());
@@ -225,6 +230,20 @@ fn uri(method: &Method, origin: &Origin) -> Result<Uri> {
     parts.authority.clone_from(&origin.authority);
     Uri::from_parts(parts)
         .map_err(|error| Status::invalid_argument(format!("invalid address for a call: {error}")))
+}
+
+/// Inserts the path of an origin before the path of a call.
+fn prefixed(prefix: &PathAndQuery, uri: &Uri) -> Result<Uri> {
+    let invalid = |why: &dyn std::fmt::Display| {
+        Status::invalid_argument(format!("invalid origin for a call: {why}"))
+    };
+    if prefix.query().is_some() {
+        return Err(invalid(&"it has a query; send such values as metadata"));
+    }
+    let method = uri.path_and_query().map_or("", PathAndQuery::as_str);
+    let path = [prefix.path().trim_end_matches('/'), method].concat();
+    let prefixed = http::uri::Builder::from(uri.clone()).path_and_query(path);
+    prefixed.build().map_err(|error| invalid(&error))
 }
 
 impl PendingCall {

@@ -536,6 +536,7 @@ mod tests {
             origin: Origin {
                 scheme: Some(Scheme::HTTP),
                 authority: Some(http::uri::Authority::from_static("server")),
+                prefix: None,
             },
             options: Arc::default(),
             keep_alive: None,

@@ -62,6 +62,8 @@ pub struct GrpcConnector {
     keep_alive: Option<KeepAlive>,
     ping_rules: PingRules,
     uses_proxy: bool,
+    /// Replaces the parts that the address of a server implies.
+    origin: Origin,
     options: Arc<MessageOptions>,
     refusals: Arc<Refusals<GrpcPeer>>,
     #[cfg(feature = "grpc-tls")]
@@ -85,6 +87,7 @@ impl GrpcConnector {
             keep_alive: None,
             ping_rules: PingRules::default(),
             uses_proxy: true,
+            origin: Origin::default(),
             options: Arc::new(options),
             refusals: Arc::default(),
             #[cfg(feature = "grpc-tls")]
@@ -97,6 +100,42 @@ impl GrpcConnector {
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Sets the `:authority` of all calls, by which proxies select a server. With TLS, the certificate
+    /// must have this name, unless `ClientTls::server_name` sets another one.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` unless the text is a host, with or without a port.
+    pub fn authority(mut self, authority: &str) -> Result<Self> {
+        let parsed = authority.parse().ok().filter(|_| !authority.contains('@'));
+        let invalid = || Status::invalid_argument("the authority must be `host` or `host:port`");
+        self.origin.authority = Some(parsed.ok_or_else(invalid)?);
+        Ok(self)
+    }
+
+    /// Puts a path before that of each method, for servers that are mounted below it.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` unless the text is a path without a query.
+    pub fn path_prefix(mut self, prefix: &str) -> Result<Self> {
+        let path = format!("/{}", prefix.trim_matches('/'));
+        let parsed = path.parse().ok().filter(|_| !path.contains(['?', '#']));
+        let invalid = || Status::invalid_argument("the prefix must be a path such as `/rpc`");
+        self.origin.prefix = Some(parsed.ok_or_else(invalid)?);
+        Ok(self)
+    }
+
+    /// Names the application at the beginning of the header `user-agent`, as in `shop/1.2`.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` if the text contains control characters.
+    pub fn user_agent(mut self, application: &str) -> Result<Self> {
+        let value = HeaderValue::from_str(format!("{application} {USER_AGENT}").trim_start());
+        let invalid =
+            |_| Status::invalid_argument("a user agent cannot contain control characters");
+        Arc::make_mut(&mut self.options).set_user_agent(value.map_err(invalid)?);
+        Ok(self)
     }
 
     /// Connects directly, even if `HTTPS_PROXY` or `HTTP_PROXY` names a proxy.
@@ -259,7 +298,14 @@ impl GrpcConnector {
         Settings {
             origin: Origin {
                 scheme: Some(peer.scheme.clone()),
-                authority: Some(peer.authority.clone()),
+                authority: Some(
+                    self.origin
+                        .authority
+                        .as_ref()
+                        .unwrap_or(&peer.authority)
+                        .clone(),
+                ),
+                prefix: self.origin.prefix.clone(),
             },
             options: Arc::clone(&self.options),
             keep_alive: self.keep_alive,
@@ -290,7 +336,13 @@ impl GrpcConnector {
         #[cfg(feature = "grpc-tls")]
         if let Some(tls) = &self.tls {
             let opened = async {
-                let (stream, key) = tls.connect(peer.host(), stream).await?;
+                let host = self
+                    .origin
+                    .authority
+                    .as_ref()
+                    .unwrap_or(&peer.authority)
+                    .host();
+                let (stream, key) = tls.connect(host.trim_matches(['[', ']']), stream).await?;
                 // Checked before anything is sent on the stream.
                 if let Err(problem) = peer.pins.check(key.as_ref()) {
                     let _ = refusal.set(problem.clone());

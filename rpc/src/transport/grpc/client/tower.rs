@@ -10,17 +10,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{Uri, uri::PathAndQuery};
+use http::Uri;
 use http_body::{Body as HttpBody, Frame};
-use tonic::body::Body as TonicBody;
+use tonic::{body::Body as TonicBody, transport::server::TcpConnectInfo};
 
 use super::{
     call::{MessageOptions, Origin, encode_request},
     confirm::Confirmed,
 };
 use crate::{
-    call::{Request, Response, unless_recalled},
+    call::{Peer, Request, Response, unless_recalled},
     dispatch::Dispatch,
+    peers::Session,
     status::{Result, Status},
     transport::grpc::http2::lock,
     transport::grpc::protocol::{
@@ -51,10 +52,10 @@ pub struct Grpc<S> {
     service: S,
     options: Arc<MessageOptions>,
     origin: Origin,
-    /// Path and query of the origin, if it has any.
-    prefix: Option<PathAndQuery>,
     oneway: Arc<OnewayCalls>,
     confirmed: Confirmed,
+    /// Whether the service is the handler itself, which needs to know its caller.
+    is_in_process: bool,
 }
 
 impl<S> Grpc<S> {
@@ -64,9 +65,16 @@ impl<S> Grpc<S> {
             service,
             options: Arc::default(),
             origin: Origin::default(),
-            prefix: None,
             oneway: Arc::default(),
             confirmed: Confirmed::default(),
+            is_in_process: false,
+        }
+    }
+
+    pub(crate) fn in_process(service: S) -> Self {
+        Self {
+            is_in_process: true,
+            ..Self::new(service).accept_compressed(&[])
         }
     }
 
@@ -77,8 +85,8 @@ impl<S> Grpc<S> {
     #[must_use]
     pub fn with_origin(mut self, origin: Uri) -> Self {
         let parts = origin.into_parts();
-        self.prefix = parts.path_and_query.filter(|path| path != "/");
         self.origin = Origin {
+            prefix: parts.path_and_query.filter(|path| path != "/"),
             scheme: parts.scheme,
             authority: parts.authority,
         };
@@ -111,10 +119,9 @@ where
 {
     async fn call(self, request: Request) -> Result<Response> {
         let (streams, recall) = (request.body.is_stream(), request.recall.clone());
+        let caller = self.is_in_process.then(|| caller(&request));
         let (mut request, pending) = encode_request(request, &self.options, &self.origin)?;
-        if let Some(prefix) = &self.prefix {
-            *request.uri_mut() = prefixed(prefix, request.uri())?;
-        }
+        *request.extensions_mut() = caller.unwrap_or_default();
         let mut service = self.service;
         let ready = async {
             let ready = poll_fn(|cx| service.poll_ready(cx)).await;
@@ -182,18 +189,20 @@ impl<S> fmt::Debug for Grpc<S> {
     }
 }
 
-/// Inserts the path of an origin before the path of a call.
-fn prefixed(prefix: &PathAndQuery, uri: &Uri) -> Result<Uri> {
-    let invalid = |why: &dyn fmt::Display| {
-        Status::invalid_argument(format!("invalid origin for a call: {why}")).with_not_accepted()
-    };
-    if prefix.query().is_some() {
-        return Err(invalid(&"it has a query; send such values as metadata"));
+/// Returns the extensions that describe the caller to a service of tonic.
+fn caller(request: &Request) -> http::Extensions {
+    let mut extensions: http::Extensions = request.extension().cloned().unwrap_or_default();
+    extensions.insert(request.peer.clone());
+    if let Some(session) = request.extension::<Session>() {
+        extensions.insert(session.clone());
     }
-    let method = uri.path_and_query().map_or("", PathAndQuery::as_str);
-    let path = [prefix.path().trim_end_matches('/'), method].concat();
-    let prefixed = http::uri::Builder::from(uri.clone()).path_and_query(path);
-    prefixed.build().map_err(|error| invalid(&error))
+    if let Peer::Address(address) = request.peer {
+        extensions.insert(TcpConnectInfo {
+            local_addr: None,
+            remote_addr: Some(address),
+        });
+    }
+    extensions
 }
 
 /// Splits a request body into the body and a guard. Dropping the guard ends the body with an error, and HTTP/2 resets the stream.

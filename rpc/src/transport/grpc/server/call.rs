@@ -191,6 +191,9 @@ where
     };
     let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
     let mut request = head.into_request(peer, Body::empty());
+    if !parts.extensions.is_empty() {
+        request.set_extension(parts.extensions);
+    }
     let responses = options.response_encoding(headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING));
     request.compression = (encoding.is_some() || responses.is_some()).then(Arc::default);
     let reply = Reply {

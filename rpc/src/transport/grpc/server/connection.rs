@@ -60,24 +60,38 @@ impl ConnectionContext {
     /// Creates the state of a connection, whose session lasts until the [`Presence`] is dropped.
     pub(crate) fn new(shared: &Arc<ServerState>, peer: Peer) -> (Arc<Self>, Presence) {
         let accounts = shared.accounts(&peer);
-        let (presence, router) = shared
-            .router
-            .for_connection(peer.clone(), accounts.standing);
+        let (presence, router) = shared.router.for_connection(peer, accounts.standing);
         presence.begin()(None);
-        let connection = Self {
-            router: Arc::new(router),
+        let connection = Self::with(shared, Arc::new(router), &presence, accounts);
+        (Arc::new(connection), presence)
+    }
+
+    /// Creates the state of a request that another HTTP server has received. Its handler has no session.
+    pub(super) fn of_request(shared: &Arc<ServerState>, peer: Peer) -> Self {
+        let accounts = shared.accounts(&peer);
+        let presence = Presence::new(peer, accounts.standing, None);
+        Self::with(shared, Arc::clone(&shared.router), &presence, accounts)
+    }
+
+    fn with(
+        shared: &Arc<ServerState>,
+        router: Arc<Router>,
+        presence: &Presence,
+        accounts: Arc<ClientAccounts>,
+    ) -> Self {
+        Self {
+            router,
             session: presence.session.clone(),
             shared: Arc::clone(shared),
             accounts,
-            peer,
+            peer: presence.session.peer().clone(),
             calls: AtomicUsize::new(0),
             has_large_response: AtomicBool::new(false),
             abort: Arc::default(),
             #[cfg(feature = "grpc-web")]
             drains: AtomicBool::new(false),
             is_aborted: AtomicBool::new(false),
-        };
-        (Arc::new(connection), presence)
+        }
     }
 
     /// Returns whether the client may not call any method. The connection is then closed after a short time.
@@ -276,10 +290,18 @@ impl ConnectionContext {
             TonicBody::new(body)
         });
         request.extensions_mut().insert(self.peer.clone());
-        match tonic_service::call(service, request).await {
-            Ok(response) => response.map(ResponseBody::Tonic),
-            Err(status) => refused(&status).map(ResponseBody::Router),
-        }
+        answer_by_tonic(service, request).await
+    }
+}
+
+/// Runs a service of tonic within the deadline of the request. A panic ends only this call.
+pub(crate) async fn answer_by_tonic(
+    service: &dyn TonicService,
+    request: http::Request<TonicBody>,
+) -> http::Response<ResponseBody> {
+    match tonic_service::call(service, request).await {
+        Ok(response) => response.map(ResponseBody::Tonic),
+        Err(status) => refused(&status).map(ResponseBody::Router),
     }
 }
 

@@ -21,6 +21,7 @@ use super::{
     call::MessageOptions,
     handshake::{Security, accept},
     listener::{self, Listener},
+    mounted::MountedServer,
     shutdown::MaxAge,
     state::{ServerState, TonicService},
 };
@@ -260,6 +261,49 @@ impl GrpcServer {
     #[must_use]
     pub fn spawn(self, listener: impl Listener) -> GrpcHandle {
         let local_addr = listener.local_addr();
+        let security = Security {
+            #[cfg(all(feature = "grpc-tls", not(feature = "grpc-web")))]
+            tls: self.tls.clone(),
+            #[cfg(all(feature = "grpc-tls", feature = "grpc-web"))]
+            tls: match self.web {
+                Some(_) => self.tls.clone().map(ServerTls::with_http1),
+                None => self.tls.clone(),
+            },
+        };
+        let shared = self.into_state();
+        let (stop, stopped) = oneshot::channel();
+        let accepting = accept_all(Arc::clone(&shared), security, listener, stopped);
+        GrpcHandle {
+            shared,
+            local_addr,
+            accepting: tokio::spawn(accepting),
+            stop,
+        }
+    }
+
+    /// Returns a tower service for another HTTP server, such as an axum application:
+    /// `app.fallback_service(GrpcServer::new(router).connect_protocol().into_service())`. For gRPC,
+    /// axum needs its feature `http2`.
+    ///
+    /// The protocols, the services and the limits of messages apply. The other server is responsible
+    /// for connections, the number of calls, unread responses and the shutdown, so calls have no
+    /// [`Session`](crate::peers::Session). Handlers read the values of its layers with
+    /// [`Context::http_extension`](crate::Context::http_extension). A [`Peer`](crate::Peer) among these
+    /// values becomes the caller.
+    ///
+    /// # Panics
+    /// Panics if TLS is set, because nothing would check the certificates of clients.
+    #[must_use]
+    #[track_caller]
+    pub fn into_service(self) -> MountedServer {
+        assert!(
+            !self.has_tls(),
+            "a mounted server has no connections; set up TLS in the server around it"
+        );
+        MountedServer(self.into_state())
+    }
+
+    fn into_state(self) -> Arc<ServerState> {
         let max_message_bytes = self.config.max_message_bytes.min(MAX_MESSAGE_BYTES);
         let max_inbound_bytes = self.config.max_inbound_bytes;
         let options =
@@ -275,24 +319,7 @@ impl GrpcServer {
         {
             shared.connect = self.connect;
         }
-        let shared = Arc::new(shared);
-        let security = Security {
-            #[cfg(all(feature = "grpc-tls", not(feature = "grpc-web")))]
-            tls: self.tls,
-            #[cfg(all(feature = "grpc-tls", feature = "grpc-web"))]
-            tls: match shared.web {
-                Some(_) => self.tls.map(ServerTls::with_http1),
-                None => self.tls,
-            },
-        };
-        let (stop, stopped) = oneshot::channel();
-        let accepting = accept_all(Arc::clone(&shared), security, listener, stopped);
-        GrpcHandle {
-            shared,
-            local_addr,
-            accepting: tokio::spawn(accepting),
-            stop,
-        }
+        Arc::new(shared)
     }
 }
 

@@ -11,6 +11,7 @@ mod http1;
 mod http2;
 mod in_flight;
 mod listener;
+mod mounted;
 mod respond;
 mod shutdown;
 mod state;
@@ -30,8 +31,10 @@ pub(super) use self::{
     http2::{open as open_http2, serve as serve_http2},
     state::ServerState,
 };
+pub(super) use self::{connection::answer_by_tonic, state::TonicService};
 pub use self::{
     grpc_server::{GrpcHandle, GrpcServer},
     listener::Listener,
+    mounted::MountedServer,
     tower::GrpcService,
 };

@@ -146,7 +146,7 @@ where
 }
 
 /// Returns the peer from the request extensions that tonic's server sets.
-fn peer(extensions: &http::Extensions) -> Peer {
+pub(super) fn peer(extensions: &http::Extensions) -> Peer {
     if let Some(peer) = extensions.get::<Peer>() {
         return peer.clone();
     }

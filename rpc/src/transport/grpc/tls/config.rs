@@ -21,6 +21,7 @@ use super::{
     credentials::{self, invalid},
     error::{Explained, Side, TlsError},
     public_key::PublicKey,
+    verifier::{Trust, Verifier},
 };
 use crate::{
     call::{Certificate, Peer},
@@ -159,12 +160,21 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Trusts servers with certificates from the given authorities.
+    /// Trusts servers with certificates from the given authorities. A self-signed certificate is its own authority.
     ///
     /// # Errors
     /// Returns `INVALID_ARGUMENT` with the cause and a solution.
     pub fn new(authorities: &[u8]) -> Result<Self> {
-        Self::trusting(roots(AUTHORITIES, authorities)?)
+        let listed = credentials::certificates(AUTHORITIES, authorities)?;
+        Self::trusting(Trust::Authorities(roots(AUTHORITIES, authorities)?, listed))
+    }
+
+    /// Accepts every certificate. **Anyone on the network path can then read and change the calls.**
+    ///
+    /// # Errors
+    /// Returns an error if the cryptographic provider supports no version of TLS.
+    pub fn without_verification() -> Result<Self> {
+        Self::trusting(Trust::Anyone)
     }
 
     /// Trusts the root certificates of the operating system, which cover public servers.
@@ -204,7 +214,7 @@ impl ClientTls {
                 "some root certificates of the system cannot be read"
             );
         }
-        Self::trusting(roots)
+        Self::trusting(Trust::Authorities(roots, Vec::new()))
     }
 
     /// Trusts servers with certificates from the given authorities, and presents a certificate to servers that require one.
@@ -259,11 +269,12 @@ impl ClientTls {
         Ok(self)
     }
 
-    fn trusting(roots: RootCertStore) -> Result<Self> {
+    fn trusting(trust: Trust) -> Result<Self> {
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
-            .with_root_certificates(roots)
+            .dangerous()
+            .with_custom_certificate_verifier(Verifier::new(trust))
             .with_no_client_auth();
         Ok(Self::from_config(config))
     }
@@ -421,6 +432,28 @@ mod tests {
             "{message}"
         );
         message
+    }
+
+    #[tokio::test]
+    async fn a_trusted_self_signed_certificate_still_needs_its_name_and_dates() {
+        for (name, from, until, says) in [
+            ("localhost", 2000, 3000, "connected"),
+            ("a.example", 2000, 3000, "not for localhost"),
+            ("localhost", 2000, 2001, "days ago"),
+            ("localhost", 2999, 3000, "not valid yet"),
+        ] {
+            let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.not_before = date_time_ymd(from, 1, 1);
+            params.not_after = date_time_ymd(until, 1, 1);
+            let own = Authority::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+            let message = dial(
+                Some(server(&(own.pem(), own.key().serialize_pem()))),
+                client(&own),
+            )
+            .await;
+            assert!(message.contains(says), "{message:?} should say {says:?}");
+        }
     }
 
     #[tokio::test]

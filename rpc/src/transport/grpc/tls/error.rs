@@ -189,7 +189,7 @@ pub(crate) fn refused(owner: Side, error: &CertificateError) -> String {
         }
         CertificateError::Other(OtherError(error)) => match error.downcast_ref() {
             Some(webpki::Error::CaUsedAsEndEntity) => format!(
-                "{whose} is a CA certificate (CA:TRUE), as self-signed certificates often are; create a certificate with basicConstraints=CA:FALSE"
+                "{whose} is a CA certificate (CA:TRUE), as self-signed certificates often are; create a certificate with basicConstraints=CA:FALSE, or let clients trust this very certificate of their server"
             ),
             Some(webpki::Error::UnsupportedCertVersion) => format!(
                 "{whose} has no extensions (it is not of version 3); create one with a subjectAltName"

@@ -7,6 +7,7 @@ mod credentials;
 mod error;
 mod key_link;
 mod public_key;
+mod verifier;
 
 pub(super) use self::{config::peer, error::is_certificate_refusal, public_key::PublicKey};
 pub use self::{

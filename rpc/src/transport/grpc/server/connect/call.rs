@@ -18,6 +18,7 @@ use super::{
 use crate::{
     call::{Body, Expiry, Peer, Request},
     code::Code,
+    dispatch::Dispatch as _,
     method::{MAX_MESSAGE_BYTES, Shape},
     server::{DryRun, Router},
     status::{Result, Status},
@@ -65,20 +66,24 @@ impl Server<'_> {
                 &Status::permission_denied("pages of this origin may not call the server"),
             );
         };
-        let mut response = match Format::of(request.headers()) {
+        let format = Format::of(request.headers());
+        let is_head = request.method() == Method::HEAD;
+        let mut not_found = None;
+        if format.is_none() || request.method() != Method::POST {
+            not_found = self.not_found(request.uri().path()).await;
+        }
+        let mut response = match (not_found, format) {
+            (Some(status), _) => ConnectBody::error(StatusCode::NOT_FOUND, &status),
             _ if request.method() != Method::POST => {
                 let status = Status::unknown("call a method with POST /package.Service/Method");
                 let mut response = ConnectBody::error(StatusCode::METHOD_NOT_ALLOWED, &status);
                 response
                     .headers_mut()
                     .insert(ALLOW, HeaderValue::from_static("POST"));
-                if request.method() == Method::HEAD {
-                    *response.body_mut() = ConnectBody::default();
-                }
                 response
             }
-            None => wrong_content_type(false),
-            Some(format) => {
+            (_, None) => wrong_content_type(false),
+            (_, Some(format)) => {
                 let answered = tokio::select! {
                     biased;
                     status = refused => Err(status),
@@ -87,6 +92,9 @@ impl Server<'_> {
                 answered.unwrap_or_else(|status| ConnectBody::failed(format, &status))
             }
         };
+        if is_head {
+            *response.body_mut() = ConnectBody::default();
+        }
         page.write(response.headers_mut());
         response
     }
@@ -110,6 +118,7 @@ impl Server<'_> {
             .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
         let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
         let mut request = head.into_request(self.peer.clone(), Body::empty());
+        request.set_extension(parts.extensions);
 
         let known = request.method.descriptor();
         let described = Expiry::of_handler(&request)?
@@ -132,7 +141,7 @@ impl Server<'_> {
             _ if !format.is_json => None,
             Ok(described) => Some(described),
             // The router reports the unknown method.
-            Err(_) if known.is_none() && !self.router.has_fallback() => None,
+            Err(_) if self.is_unknown(request.method.path()) => None,
             Err(status) => {
                 return self
                     .reject(request, ConnectBody::failed(format, &status))
@@ -177,16 +186,41 @@ impl Server<'_> {
         }
     }
 
+    fn is_unknown(&self, path: &str) -> bool {
+        let router = self.router;
+        router.resolve(path).is_none()
+            && router.undescribed_at(path).is_none()
+            && !router.has_fallback()
+    }
+
+    /// Returns the error for an unknown path, if the layers let the caller see it.
+    async fn not_found(&self, path: &str) -> Option<Status> {
+        if !self.is_unknown(path) {
+            return None;
+        }
+        let mut request = Request::by_path(path, Body::empty());
+        request.peer = self.peer.clone();
+        self.admit(request).await.ok()?;
+        Some(Status::unimplemented(
+            "no method has this path; expected /package.Service/Method",
+        ))
+    }
+
     /// Returns `response` if the layers admit the call. Other callers must not learn which methods exist.
     async fn reject(
         &self,
-        mut request: Request,
+        request: Request,
         response: http::Response<ConnectBody>,
     ) -> Result<http::Response<ConnectBody>> {
+        self.admit(request).await.map(|()| response)
+    }
+
+    /// Passes a call through the layers, but not to a handler.
+    async fn admit(&self, mut request: Request) -> Result<()> {
         request.set_extension(DryRun);
         match dispatched(self.router, request).await {
             Err(status) if status.code() != Code::InvalidArgument => Err(status),
-            _ => Ok(response),
+            _ => Ok(()),
         }
     }
 }

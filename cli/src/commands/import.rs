@@ -1,0 +1,87 @@
+//! `blixard import`.
+
+use std::{collections::HashSet, path::PathBuf};
+
+use blixard_rpc_build::Builder;
+use clap::Args;
+use prost_types::FileDescriptorSet;
+
+use crate::{
+    error::{Error, Result},
+    output::Output,
+    schema::{Schema, SchemaArgs, is_reflection, target_or_files},
+    session::SessionArgs,
+};
+
+/// Write Rust traits and messages for the services of a target or of .proto files
+///
+/// The code needs the crates blixard-rpc, prost and prost-types. Generated files in the folder are replaced.
+#[derive(Args, Debug)]
+#[command(
+    mut_args(target_or_files),
+    after_help = "Examples:
+  blixard import http://localhost:50051 --out src/pb
+  blixard import --proto greeter.proto --out src/pb --context"
+)]
+pub(crate) struct Import {
+    #[command(flatten)]
+    session: SessionArgs,
+    /// Folder of the new module; for src/pb, add `mod pb;` to the program
+    #[arg(long, value_name = "FOLDER")]
+    out: PathBuf,
+    /// Give each method a `Context`, with the caller and the metadata
+    #[arg(long)]
+    context: bool,
+    /// Give each method a default body that returns UNIMPLEMENTED
+    #[arg(long)]
+    default_bodies: bool,
+    #[command(flatten)]
+    schema: SchemaArgs,
+}
+
+impl Import {
+    pub(crate) async fn run(self, output: Output) -> Result<()> {
+        if self.schema.has_files() {
+            return self.write(Schema::of_files(&self.schema)?, output).await;
+        }
+        self.session
+            .run(async |session| {
+                let schema = Schema::open(&self.schema, session.connect()).await?;
+                self.write(schema, output).await
+            })
+            .await
+    }
+
+    async fn write(&self, mut schema: Schema, output: Output) -> Result<()> {
+        let (mut open, mut needed) = (Vec::new(), HashSet::new());
+        for (name, service) in schema.services().await? {
+            if self.schema.has_files() || !is_reflection(&name) {
+                open.push(service?.parent_file());
+            }
+        }
+        if self.schema.has_files() {
+            open.extend(schema.pool.files());
+        }
+        if schema.pool.services().len() == 0 || open.is_empty() {
+            return Err(Error::failed("the schema has no service"));
+        }
+        while let Some(file) = open.pop() {
+            if needed.insert(file.name().to_owned()) {
+                open.extend(file.dependencies());
+            }
+        }
+        let files = schema.pool.file_descriptor_protos();
+        let file = files
+            .filter(|it| needed.contains(it.name()))
+            .cloned()
+            .collect();
+        let paths = Builder::new()
+            .context(self.context)
+            .default_bodies(self.default_bodies)
+            .out_dir(&self.out)
+            .compile_set(FileDescriptorSet { file })
+            .map_err(|error| Error::failed(error.to_string()))?;
+        let paths: Vec<_> = paths.iter().map(|it| it.display().to_string()).collect();
+        output.result(&paths.clone().into(), paths)
+    }
+}

@@ -1,0 +1,105 @@
+//! [`from_tower`]: uses a generic layer of tower as a [`Layer`].
+
+use std::{
+    fmt,
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use tokio::sync::Mutex;
+use tower::{BoxError, Service, load_shed::error::Overloaded, timeout::error::Elapsed};
+
+use super::{function::Next, layer::as_inner};
+use crate::{
+    call::{Expiry, Request, Response, Side},
+    dispatch::{BoxFuture, Channel, Dispatch, Layer},
+    status::{Result, Status},
+};
+
+/// Converts a layer of tower that accepts any request, such as a timeout, a rate limit or load
+/// shedding, or a `ServiceBuilder` of such layers. Needs the feature `grpc`, and works on every transport.
+///
+/// All calls of a router or channel share one instance of the middleware. They wait for it in
+/// order, within their deadlines. As in tonic, the middleware sees a call until its response begins,
+/// so a stream of responses does not count.
+///
+/// A timeout becomes `DEADLINE_EXCEEDED`, and a shed call `RESOURCE_EXHAUSTED`. A [`Status`] stays as it
+/// is, and any other error becomes `UNKNOWN`.
+pub const fn from_tower<L>(layer: L) -> FromTower<L> {
+    FromTower(layer)
+}
+
+/// Layer that [`from_tower`] returns.
+#[derive(Clone, Debug)]
+pub struct FromTower<L>(L);
+
+impl<L> Layer for FromTower<L>
+where
+    L: tower::Layer<Next> + Send + Sync + 'static,
+    L::Service: Service<Request, Response = Response, Error: Into<BoxError>, Future: Send> + Send,
+{
+    type Dispatch<D: Dispatch> = Channel;
+
+    fn layer<D: Dispatch>(&self, inner: D) -> Channel {
+        let inner = Arc::new(Channel::new(inner));
+        let service = Mutex::new(self.0.layer(Next(Arc::clone(&inner))));
+        Channel::new(Towered { service, inner })
+    }
+}
+
+struct Towered<S> {
+    /// Readiness is valid for one call, and a rate limit cannot be cloned. The lock is therefore held
+    /// from `poll_ready` to `call`, but not while the call runs.
+    service: Mutex<S>,
+    inner: Arc<Channel>,
+}
+
+impl<S> Dispatch for Towered<S>
+where
+    S: Service<Request, Response = Response, Error: Into<BoxError>, Future: Send> + Send + 'static,
+{
+    async fn dispatch(&self, mut request: Request) -> Result<Response> {
+        let check = request.executions.watch();
+        let mut expiry = Expiry::new(request.method.clone(), Side::Queue, request.deadline, None)?;
+        let begin = async {
+            let mut service = self.service.lock().await;
+            poll_fn(|cx| service.poll_ready(cx)).await.map_err(status)?;
+            Ok(service.call(request))
+        };
+        let call = expiry
+            .run(pin!(begin))
+            .await
+            .map_err(Status::with_not_accepted)?;
+        call.await.map_err(status).map_err(check)
+    }
+
+    as_inner!();
+}
+
+impl Service<Request> for Next {
+    type Response = Response;
+    type Error = Status;
+    type Future = BoxFuture<'static, Result<Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        self.0.owned(request)
+    }
+}
+
+fn status(error: impl Into<BoxError>) -> Status {
+    let of_layer = |error: &dyn fmt::Display| format!("a layer has ended the call: {error}");
+    match error.into().downcast::<Status>() {
+        Ok(status) => *status,
+        Err(error) if error.is::<Elapsed>() => Status::deadline_exceeded(of_layer(&error)),
+        Err(error) if error.is::<Overloaded>() => {
+            Status::resource_exhausted(of_layer(&error)).with_not_accepted()
+        }
+        Err(error) => Status::unknown(of_layer(&error)).with_source(error),
+    }
+}

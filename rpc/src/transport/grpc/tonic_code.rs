@@ -1,0 +1,119 @@
+//! Runs unmodified services and clients of tonic on any transport.
+//!
+//! Both directions convert between calls and HTTP messages with the code of the gRPC transport, but
+//! without a connection.
+
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use tonic::{body::Body, server::NamedService};
+use tower::{BoxError, Service, util::MapResponse};
+
+use super::{
+    client::Grpc,
+    protocol::status,
+    server::{GrpcService, TonicService, answer_by_tonic},
+};
+use crate::{
+    dispatch::{BoxFuture, Channel},
+    relay::Relay,
+    server::Router,
+    status::Status,
+};
+
+impl Router {
+    /// Adds an unmodified service of tonic, with its interceptors, on all transports.
+    ///
+    /// The extensions of its requests contain the [`Peer`](crate::Peer) and the
+    /// [`Session`](crate::peers::Session) of the caller. The layers, the limits and the migration
+    /// of the router apply. Its methods are known only by their paths, so metrics count them
+    /// together, and reflection describes them only if tonic's reflection is added too.
+    ///
+    /// # Panics
+    /// Panics if the router already has a service with the same name.
+    #[must_use]
+    #[track_caller]
+    pub fn add_tonic<S, B>(self, service: S) -> Self
+    where
+        S: Service<http::Request<Body>, Response = http::Response<B>, Error = Infallible>,
+        S: NamedService + Clone + Send + Sync + 'static,
+        S::Future: Send,
+        B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let service = MapResponse::new(service, |response: http::Response<B>| {
+            response.map(Body::new)
+        });
+        self.add_by_name(S::NAME, hosted(Arc::new(service)))
+    }
+}
+
+/// The channel of a tonic client, as in `GreeterClient<TonicChannel>`. See [`Channel::into_tonic`].
+pub type TonicChannel = GrpcService<Relay>;
+
+impl Channel {
+    /// Converts the channel for an unmodified client of tonic:
+    /// `GreeterClient::new(connect(ticket).await?.into_tonic())`.
+    ///
+    /// Methods are known only by their paths, so no call counts as idempotent.
+    #[must_use]
+    pub fn into_tonic(self) -> TonicChannel {
+        GrpcService::new(Relay::new(self))
+    }
+}
+
+/// Keeps the code, the message, the metadata and the details, within the limits of a status on the
+/// network. The code `OK` becomes `UNKNOWN`.
+impl From<tonic::Status> for Status {
+    fn from(from: tonic::Status) -> Self {
+        let mut headers = HeaderMap::new();
+        // Fails only for values that tonic itself has encoded, after the code was added.
+        let _ = from.add_header(&mut headers);
+        let read = status::read(&headers).and_then(Result::err);
+        let converted = read
+            .unwrap_or_else(|| Self::unknown(from.message()))
+            .with_accepted();
+        match std::error::Error::source(&from) {
+            Some(_) => converted.with_source(from),
+            None => converted,
+        }
+    }
+}
+
+/// Keeps the code, the message, the metadata and the details, within the limits of a status on the
+/// network.
+impl From<Status> for tonic::Status {
+    fn from(from: Status) -> Self {
+        // A handler may return this status, so it must not say that no handler has run.
+        let (from, mut headers) = (from.with_accepted(), HeaderMap::new());
+        status::write(&from, &mut headers);
+        Self::from_header_map(&headers).unwrap_or_else(|| Self::unknown(from.message()))
+    }
+}
+
+/// The relay recognizes single messages, which iroh sends much faster than streams.
+fn hosted(service: Arc<dyn TonicService>) -> Channel {
+    Channel::new(Relay::new(Grpc::in_process(Hosted(service))))
+}
+
+#[derive(Clone)]
+struct Hosted(Arc<dyn TonicService>);
+
+impl Service<http::Request<Body>> for Hosted {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let service = Arc::clone(&self.0);
+        Box::pin(async move { Ok(answer_by_tonic(&*service, request).await.map(Body::new)) })
+    }
+}
