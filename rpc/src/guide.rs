@@ -14,7 +14,7 @@
 //! | 10. [other languages](languages) | clients and servers in Python and Node, over iroh |
 //! | 11. [testing] | tests without a network, and mocks |
 //! | 12. [upgrading] | changes of a service while old peers are running |
-//! | 13. [migrating] | tables for users of tonic, tarpc and irpc |
+//! | 13. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 
