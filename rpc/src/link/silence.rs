@@ -173,8 +173,10 @@ impl Silence {
 
     /// Returns whether the next step checks that the peer has not exited. The check sends many
     /// packets, and a peer that is silent because of its load would never recover from one in each step.
+    /// The first checks have no gaps, because a host reports a closed port only once a second.
     fn asks_if_gone(&self) -> bool {
-        self.steps % GONE_AFTER == GONE_AFTER - 1
+        (GONE_AFTER - 1..2 * GONE_AFTER).contains(&self.steps)
+            || self.steps % GONE_AFTER == GONE_AFTER - 1
     }
 
     /// Returns whether new calls should avoid the connection.

@@ -201,6 +201,8 @@ impl Cluster<'_> {
         self.start_all(down).await;
         self.client.put("revoked", "1").await;
         self.caught_up().await;
+        // SECURITY.md gives a follower this time to apply the roles in its log.
+        sleep(std::time::Duration::from_secs(1)).await;
         for (id, channel) in &removed.channels {
             let health = NodeHealthClient::new(channel.clone());
             loop {

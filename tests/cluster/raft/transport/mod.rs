@@ -182,18 +182,26 @@ async fn a_stream_of_requests_ends_without_error_when_the_mode_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_goes_on_with_a_member_that_has_changed() {
+    // Appends and one-way messages share a class, in which a newer stream replaces the older one.
+    tokio::join!(change_member_during(true), change_member_during(false));
+}
+
+async fn change_member_during(has_stream: bool) {
     // No timeout expires in this test, so only the change of the member can wake callers, end streams and close connections.
     let patient = |config: &mut TransportConfig| config.suspect_after = Duration::from_secs(60);
     let nodes = Cluster::default().start_with(Over::Iroh, 2, patient).await;
     let (transport, there) = (&nodes[0].transport, &nodes[1]);
     for is_removed in [false, true] {
         let peer = transport.peer(2).unwrap();
-        let mut responses = soon(peer.append(endless())).await.unwrap();
-        soon(responses.next()).await.unwrap().unwrap();
-        there.engine.log_paused.send_replace(true);
-        while peer.send(Class::LogAppend, numbered(0, 65_536)).is_ok() {}
-        let mut room = pin!(peer.room(Class::LogAppend));
-        assert!(room.as_mut().now_or_never().is_none());
+        let (mut responses, mut room) = (None, pin!(peer.room(Class::LogAppend)));
+        if has_stream {
+            let opened = responses.insert(soon(peer.append(endless())).await.unwrap());
+            soon(opened.next()).await.unwrap().unwrap();
+        } else {
+            there.engine.log_paused.send_replace(true);
+            while peer.send(Class::LogAppend, numbered(0, 65_536)).is_ok() {}
+            assert!(room.as_mut().now_or_never().is_none());
+        }
 
         if is_removed {
             transport.remove_member(2);
@@ -209,7 +217,9 @@ async fn nothing_goes_on_with_a_member_that_has_changed() {
         assert!(refused.unwrap_err().is_unreachable());
         soon(peer.room(Class::LogAppend)).await;
         soon(async {
-            while let Some(response) = responses.next().await {
+            while let Some(responses) = &mut responses
+                && let Some(response) = responses.next().await
+            {
                 response.unwrap();
             }
         })
