@@ -79,7 +79,7 @@ fn with_two_dashes(arguments: &[OsString], is_long: fn(&str) -> bool) -> Vec<OsS
 
 fn is_of_grpcurl(name: &str) -> bool {
     const FLAGS: &str = "allow-unknown-fields authority cacert cert connect-timeout emit-defaults format help import-path insecure key \
-                         max-time msg-template plaintext proto protoset protoset-out rpc-header servername unix user-agent";
+                         max-msg-sz max-time msg-template plaintext proto protoset protoset-out rpc-header servername unix user-agent";
     FLAGS.split(' ').any(|known| known == name)
 }
 

@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use blixard_rpc::transcode::MAX_JSON_BYTES;
+use blixard_rpc::{SizeLimits, transcode::MAX_JSON_BYTES};
 use serde_json::{Deserializer, value::RawValue};
 use tokio::sync::mpsc;
 
@@ -38,24 +38,32 @@ impl Input {
     }
 
     /// Reads the values on a thread of their own, so that a call can end while its input is still open.
-    pub(crate) fn values(self) -> Values {
+    pub(crate) fn values(self, sizes: SizeLimits) -> Values {
+        let max_bytes = MAX_JSON_BYTES.max(2 * sizes.message_bytes());
         let (sender, values) = mpsc::channel(4);
         thread::spawn(move || {
-            if let Err(error) = self.read(|value| sender.blocking_send(Ok(value)).is_ok()) {
+            if let Err(error) =
+                self.read(max_bytes, |value| sender.blocking_send(Ok(value)).is_ok())
+            {
                 let _ = sender.blocking_send(Err(self.explain(&error)));
             }
         });
         values
     }
 
-    fn read(&self, mut send: impl FnMut(Box<RawValue>) -> bool) -> serde_json::Result<()> {
-        let left_bytes = Cell::new(MAX_JSON_BYTES);
+    fn read(
+        &self,
+        max_bytes: usize,
+        mut send: impl FnMut(Box<RawValue>) -> bool,
+    ) -> serde_json::Result<()> {
+        let left_bytes = Cell::new(max_bytes);
         let reader = BufReader::new(Limited(
             self.open().map_err(serde_json::Error::io)?,
             &left_bytes,
+            max_bytes,
         ));
         for value in Deserializer::from_reader(reader).into_iter() {
-            left_bytes.set(MAX_JSON_BYTES);
+            left_bytes.set(max_bytes);
             if !send(value?) {
                 break;
             }
@@ -105,13 +113,13 @@ fn is_binary(start: &[u8]) -> bool {
 }
 
 /// Fails when the remaining bytes of a value are used up.
-struct Limited<'a, R>(R, &'a Cell<usize>);
+struct Limited<'a, R>(R, &'a Cell<usize>, usize);
 
 impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.0.read(buffer)?;
         let left = self.1.get().checked_sub(read).ok_or_else(|| {
-            io::Error::other(format!("a message is over the limit of {MAX_JSON_BYTES} bytes of JSON; send it in parts, as a stream"))
+            io::Error::other(format!("a message is over the limit of {} bytes of JSON; send it in parts, as a stream, or raise --max-message-bytes", self.2))
         })?;
         self.1.set(left);
         Ok(read)

@@ -11,6 +11,7 @@ mod names;
 mod output;
 mod schema;
 mod session;
+mod size;
 mod target;
 mod text;
 mod upstream;

@@ -3,6 +3,8 @@
 use std::{cell::Cell, future::pending, process, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
+use blixard_rpc::SizeLimits;
+use blixard_rpc::method::MAX_MESSAGE_BYTES;
 use blixard_rpc::{
     Channel, Layer as _, Metadata, Status,
     call::Request,
@@ -59,6 +61,10 @@ impl SessionArgs {
 
     pub(crate) async fn open(&self, max_time: Option<Duration>) -> Result<Session> {
         let (metadata, deadline) = (self.metadata()?, max_time.map(|time| Instant::now() + time));
+        let sizes = self.target.sizes.of_client();
+        // A low limit is meant for the call, and not for reflection.
+        let at_least_default =
+            sizes.max_message_bytes(sizes.message_bytes().max(MAX_MESSAGE_BYTES));
         let remote = self.target.open().await?;
         let options = from_fn(move |mut request: Request, next: Next| {
             request.metadata.extend(metadata.clone());
@@ -66,7 +72,8 @@ impl SessionArgs {
             next.run(request)
         });
         Ok(Session {
-            channel: Channel::new(options.layer(remote.channel())),
+            channel: Channel::new(options.layer(remote.channel())).limits(at_least_default),
+            sizes,
             remote,
             deadline,
             is_connected: Cell::new(false),
@@ -101,6 +108,7 @@ impl SessionArgs {
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) remote: Remote,
+    pub(crate) sizes: SizeLimits,
     channel: Channel,
     deadline: Option<Instant>,
     is_connected: Cell<bool>,

@@ -7,6 +7,7 @@ use std::{
 };
 
 use blixard_raft_transport::Transport;
+use blixard_rpc::runner::ServerConfig;
 use blixard_rpc::{
     Channel, Layer as _, Peer, Router, Status,
     middleware::Measure,
@@ -119,7 +120,13 @@ impl Node {
     ///
     /// Returns an error if the file is invalid or a resource cannot be opened.
     pub async fn start(file: &Path) -> Result<Self, Failure> {
-        let (mut config, hosts, network) = NodeConfig::load_all(file)?;
+        let (
+            mut config,
+            hosts,
+            ServerConfig {
+                network, limits, ..
+            },
+        ) = NodeConfig::load_all(file)?;
         let loaded = ConfigFile::read(file)?;
         let data = &config.node.data;
         let folder = DataFolder::open(data, &config.raft.cluster, config.node.id);
@@ -218,6 +225,7 @@ impl Node {
         // The metrics and the router.
         let (calls, carried) = (Metrics::new(), Carried::default());
         let mut router = Router::new()
+            .limits(limits)
             .add(components.server())
             .add(components.reporter().server())
             .add(reports.server())

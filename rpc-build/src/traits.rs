@@ -72,7 +72,8 @@ impl Traits {
         }
         let idempotent = match method.options.idempotency_level() {
             IdempotencyLevel::IdempotencyUnknown => "",
-            IdempotencyLevel::NoSideEffects | IdempotencyLevel::Idempotent => ", idempotent",
+            IdempotencyLevel::NoSideEffects => ", no_side_effects",
+            IdempotencyLevel::Idempotent => ", idempotent",
         };
         method.comments.append_with_indent(1, out);
         *out += &format!("#[rpc(name = {:?}{idempotent})]\n", method.proto_name);

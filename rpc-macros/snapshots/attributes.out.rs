@@ -61,6 +61,7 @@ use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     use __rpc::NoDetail as _;
+    use __rpc::FieldPick as _;
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
             "demo.v1.Everything",
             "Service whose methods have all settings.",
@@ -78,7 +79,7 @@ const _: () = {
                 .with_max_message_bytes(65536),
             __rpc::unary::<
                 AttributesTaggedRequest,
-                Vec<u8>,
+                __rpc::Whole<Vec<u8>, { __rpc::Pick::<Vec<u8>>::IS_FIELD }>,
             >("/demo.v1.Everything/Tagged")
                 .with_error(__rpc::ErrorOf::<Failure>::DETAIL)
                 .with_deprecated(),
@@ -112,8 +113,16 @@ const _: () = {
                 1 => {
                     let cx = &call.context();
                     __rpc::fails_with::<Failure, _>(call)
-                        .unary(|request: AttributesTaggedRequest| {
-                            target.tagged(cx, request.name, request.limit)
+                        .unary(|request: AttributesTaggedRequest| async move {
+                            target
+                                .tagged(cx, request.name, request.limit)
+                                .await
+                                .map(
+                                    __rpc::Whole::<
+                                        Vec<u8>,
+                                        { __rpc::Pick::<Vec<u8>>::IS_FIELD },
+                                    >,
+                                )
                         })
                         .await
                 }
@@ -145,9 +154,18 @@ const _: () = {
                 limit: _limit,
             };
             async move {
-                __rpc::fails_with::<Failure, _>(self.0.with(cx))
-                    .unary(&__METHODS[1], request)
+                async move {
+                    __rpc::fails_with::<Failure, _>(self.0.with(cx))
+                        .unary(&__METHODS[1], request)
+                        .await
+                }
                     .await
+                    .map(|
+                        value: __rpc::Whole<
+                            Vec<u8>,
+                            { __rpc::Pick::<Vec<u8>>::IS_FIELD },
+                        >|
+                    value.0)
             }
         }
         fn one_tagged(

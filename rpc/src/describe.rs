@@ -156,6 +156,18 @@ impl MethodDescriptor {
         self
     }
 
+    /// Sets the value of `#[rpc(no_side_effects)]`, for a method with the messages `Q` and `R`. This
+    /// struct cannot get a field, so the description of the request carries the value.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_no_side_effects<Q: Message, R>(mut self) -> Self {
+        self.request = |schema| {
+            schema.has_no_side_effects = true;
+            Q::describe(schema)
+        };
+        self.with_idempotent()
+    }
+
     /// Sets the value of `#[rpc(deadline = "..")]`.
     #[doc(hidden)]
     #[must_use]

@@ -14,6 +14,7 @@ use std::{
 
 use futures_util::stream;
 
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Deliveries, Peer, Request, Response, Standing},
     connectivity::ChannelState,
@@ -81,6 +82,12 @@ pub trait Dispatch: Send + Sync + 'static {
     fn channel_state(&self) -> ChannelState {
         ChannelState::Unknown
     }
+
+    /// Returns the limits that clients and servers apply to the calls that they pass to this dispatch.
+    /// Client middleware forwards this method.
+    fn size_limits(&self) -> SizeLimits {
+        SizeLimits::new()
+    }
 }
 
 impl<D: Dispatch> Dispatch for Arc<D> {
@@ -106,6 +113,10 @@ impl<D: Dispatch> Dispatch for Arc<D> {
 
     fn channel_state(&self) -> ChannelState {
         (**self).channel_state()
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        (**self).size_limits()
     }
 }
 
@@ -174,6 +185,13 @@ pub trait Connect: Send + Sync + 'static {
         false
     }
 
+    /// Returns the number of concurrent calls that the peer allows on a connection. A pool opens a further
+    /// connection when streams take nearly all of them.
+    fn max_calls(connection: &Self::Connection) -> usize {
+        let _ = connection;
+        usize::MAX
+    }
+
     /// Returns whether calls should prefer other addresses, although the connection is not closed.
     #[doc(hidden)]
     fn is_silent(connection: &Self::Connection) -> bool {
@@ -202,14 +220,29 @@ impl std::error::Error for Silent {}
 pub struct Channel {
     inner: Arc<dyn Erased>,
     pub(crate) deliveries: Arc<Deliveries>,
+    sizes: SizeLimits,
 }
 
 impl Channel {
     /// Erases the type of `dispatch`.
     pub fn new(dispatch: impl Dispatch) -> Self {
         Self {
+            sizes: dispatch.size_limits(),
             inner: Arc::new(dispatch),
             deliveries: Arc::default(),
+        }
+    }
+
+    /// Sets the limits for the messages and the metadata of calls through this channel.
+    #[must_use]
+    pub fn limits(self, sizes: SizeLimits) -> Self {
+        if sizes == self.sizes {
+            return self;
+        }
+        Self {
+            inner: Arc::new(Limited(self.inner, sizes)),
+            sizes,
+            ..self
         }
     }
 
@@ -255,7 +288,14 @@ impl Channel {
         let parts = (Arc::downgrade(&self.inner), Arc::clone(&self.deliveries));
         let current = move || {
             let (inner, deliveries) = (parts.0.upgrade()?, Arc::clone(&parts.1));
-            Some(Self { inner, deliveries }.state())
+            Some(
+                Self {
+                    inner,
+                    deliveries,
+                    sizes: SizeLimits::new(),
+                }
+                .state(),
+            )
         };
         Events::new(stream::unfold(
             (current, None),
@@ -312,6 +352,11 @@ impl Dispatch for Channel {
         self.state()
     }
 
+    #[inline]
+    fn size_limits(&self) -> SizeLimits {
+        self.sizes
+    }
+
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             self.deliveries.close().await;
@@ -363,5 +408,38 @@ impl<D: Dispatch> Erased for D {
 
     fn state_erased(&self) -> ChannelState {
         self.channel_state()
+    }
+}
+
+/// Applies limits to calls by path. Typed clients ask for the limits, and add their own options.
+struct Limited(Arc<dyn Erased>, SizeLimits);
+
+impl Dispatch for Limited {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        self.dispatch_boxed(request)
+    }
+
+    fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
+        // An outer channel, or the server that forwards the call, takes precedence.
+        if request.sizes == SizeLimits::new() {
+            request.sizes = self.1;
+        }
+        self.0.dispatch_erased(request)
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        self.0.codec_erased(service)
+    }
+
+    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
+        self.0.resolve_erased(path)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        self.0.close_erased()
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.0.state_erased()
     }
 }

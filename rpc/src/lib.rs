@@ -157,6 +157,7 @@ mod quota;
 mod random;
 mod relay;
 mod retry;
+mod size_limits;
 
 #[cfg(test)]
 mod fixture;
@@ -187,6 +188,7 @@ pub use setup::Reach;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use setup::serve;
 pub use setup::{ConnectClient, Group, connect};
+pub use size_limits::SizeLimits;
 pub use status::{Result, Status};
 pub use transport::Memory;
 #[cfg(feature = "iroh")]

@@ -5,13 +5,13 @@ use std::{any::Any, fmt, sync::OnceLock, time::Duration};
 use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
 use crate::proto::{self, Describe, MethodInfo, ServiceInfo};
+use crate::size_limits::SizeLimits;
 // The module `proto` is hidden from the documentation. These items of it belong to the documented interface.
 pub use crate::proto::{
     Budget, MAX_DEPTH, MAX_MEMORY_BYTES, MAX_UNFOLDED_BYTES, MEMORY_FACTOR, Schema, SchemaError,
 };
 
-/// Maximum size of a message in each direction, on every transport: 10 MiB. A larger message is rejected with `RESOURCE_EXHAUSTED`.
-pub const MAX_MESSAGE_BYTES: usize = 10 * 1024 * 1024;
+pub use crate::size_limits::MAX_MESSAGE_BYTES;
 
 /// Number of messages in each direction of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -277,12 +277,18 @@ impl MethodDescriptor {
         (self.service)()
     }
 
-    /// Returns the maximum size of a message in each direction, in bytes.
+    /// Returns the maximum size of a message in each direction with the default limits, in bytes.
     #[must_use]
     #[inline]
     pub fn message_limit_bytes(&self) -> usize {
+        self.limit_within(SizeLimits::new())
+    }
+
+    #[inline]
+    pub(crate) fn limit_within(&self, limits: SizeLimits) -> usize {
         self.max_message_bytes
-            .map_or(MAX_MESSAGE_BYTES, |limit| limit.min(MAX_MESSAGE_BYTES))
+            .unwrap_or(usize::MAX)
+            .min(limits.message_bytes())
     }
 
     /// Returns the name of the method, such as `Greet`.

@@ -67,7 +67,8 @@ const POOL: PoolConfig = PoolConfig {
     },
     stable_after: Duration::from_secs(1),
     idle_timeout: Duration::from_secs(300),
-    max_connections: 16,
+    // Calls that find no place must wait, instead of opening a further connection.
+    max_connections: 1,
 };
 
 async fn dual(prefer: Prefer, iroh: IrohPeer, grpc: SocketAddr) -> Dual {

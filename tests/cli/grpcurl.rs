@@ -87,3 +87,20 @@ async fn a_benchmark_uses_each_of_its_connections() {
         );
     }
 }
+
+#[tokio::test]
+async fn the_limit_for_messages_can_be_lowered_and_raised() {
+    let mut user = User::new();
+    user.serve(serve(user.router()).limits(blixard_rpc::SizeLimits::HIGHEST))
+        .await;
+    for (file, bytes) in [("small", 100), ("large", 11 << 20)] {
+        user.write(file, format!(r#"{{"name": "{}"}}"#, "a".repeat(bytes)));
+    }
+    let call = "blixard call $TICKET Probe/Greet";
+    user.fails(&format!("{call} @large"), 2, "--max-message-bytes")
+        .await;
+    user.fails(&format!("{call} @small -max-msg-sz 50"), 2, "limit of 50")
+        .await;
+    user.ok(&format!("{call} @large -max-msg-sz 16777216 >/dev/null"))
+        .await;
+}

@@ -22,4 +22,5 @@ mod server_checks;
 #[path = "../foreign/service.rs"]
 mod service;
 mod stock;
+mod tunnel;
 mod user;

@@ -143,8 +143,13 @@ impl User {
     }
 
     fn command(&self, line: &str) -> Command {
-        let tools = ["python/bin", "grpcurl/bin", "node/node_modules/.bin"]
-            .map(|it| root().join("target/ci-tools").join(it));
+        let tools = [
+            "python/bin",
+            "grpcurl/bin",
+            "etcd/usr/bin",
+            "node/node_modules/.bin",
+        ]
+        .map(|it| root().join("target/ci-tools").join(it));
         let inherited = env::var_os("PATH").unwrap();
         let path = [self.path(".bin")]
             .into_iter()

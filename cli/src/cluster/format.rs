@@ -79,16 +79,9 @@ pub(super) fn size(bytes: u64) -> String {
 }
 
 pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let parsed = || {
-        let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
-        let shift = match &*unit.trim().to_lowercase() {
-            "m" | "mb" | "mib" => 20,
-            "g" | "gb" | "gib" => 30,
-            _ => return None,
-        };
-        number.trim().parse::<u64>().ok()?.checked_mul(1 << shift)
-    };
-    parsed().ok_or("expected a whole number with M or G, such as 512M or 2G")
+    crate::size::parse(text)
+        .filter(|_| text.contains(['m', 'M', 'g', 'G']))
+        .ok_or("expected a whole number with M or G, such as 512M or 2G")
 }
 
 /// Returns the time that has passed, in its largest unit.

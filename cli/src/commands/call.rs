@@ -72,6 +72,7 @@ impl Call {
     async fn call(&self, session: &Session, output: Output) -> Result<()> {
         let mut schema = Schema::open(&self.schema, session.connect()).await?;
         schema.ignores_unknown = self.allow_unknown_fields;
+        schema.sizes = session.sizes;
         let method = schema.method(&self.method).await?;
         if self.template {
             let transcoder = Transcoder::new(method.input())
@@ -80,7 +81,7 @@ impl Call {
             return output
                 .json(&transcoder.to_json(template(&method.input()).encode_to_vec().into())?);
         }
-        let mut values = self.input(&method, output).values();
+        let mut values = self.input(&method, output).values(session.sizes);
         if !method.is_client_streaming() {
             let request = schema.next_request(&method, &mut values).await?;
             if values.recv().await.transpose()?.is_some() {

@@ -64,7 +64,9 @@ impl Expose {
             .fallback(upstream::logged(remote.channel()))
             .layer(Admit(Arc::new(callers)));
         let network = self.target.network(&credentials)?.reach(self.reach());
-        let mut server = serve(router).network(network);
+        let mut server = serve(router)
+            .limits(self.target.sizes.of_tunnel())
+            .network(network);
         if let Some(path) = &credentials.key_file {
             server = server.key_file(path);
         }

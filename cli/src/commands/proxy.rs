@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
+use blixard_rpc::transport::grpc::GrpcConfig;
 use blixard_rpc::{
     Router,
     transport::{
@@ -57,7 +58,15 @@ impl Proxy {
         } else {
             Origins::only(&self.origin)
         };
-        let server = GrpcServer::new(Router::new().fallback(upstream::logged(remote.channel())))
+        let router = Router::new()
+            .fallback(upstream::logged(remote.channel()))
+            .limits(self.target.sizes.of_tunnel());
+        // Stock clients put all their streams on one connection.
+        let config = GrpcConfig {
+            max_calls_per_connection: 16_384,
+            ..GrpcConfig::default()
+        };
+        let server = GrpcServer::with_config(router, config)
             .web(origins)
             .connect_protocol_with(move || schema.clone().get());
         let server = server

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_rpc::SizeLimits;
 use blixard_rpc::{
     Channel, Code, Layer as _, Status, middleware::Deadline, proto::EncodedFiles,
     reflection::ReflectionClient, transcode::decode_file,
@@ -25,6 +26,7 @@ pub(crate) struct Schema {
     pub(crate) pool: DescriptorPool,
     /// Whether requests may have fields that the schema lacks.
     pub(crate) ignores_unknown: bool,
+    pub(crate) sizes: SizeLimits,
     /// The files as they were read, by name. The pool has lost their editions.
     originals: BTreeMap<String, Bytes>,
     /// Full names, in order.
@@ -54,6 +56,7 @@ impl Schema {
         Ok(Self {
             pool: DescriptorPool::global(),
             ignores_unknown: false,
+            sizes: SizeLimits::new(),
             originals: BTreeMap::new(),
             services,
             reflection: Some(reflection),
@@ -64,6 +67,7 @@ impl Schema {
         let mut schema = Self {
             pool: DescriptorPool::global(),
             ignores_unknown: false,
+            sizes: SizeLimits::new(),
             originals: BTreeMap::new(),
             services: Vec::new(),
             reflection: None,

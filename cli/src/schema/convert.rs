@@ -48,6 +48,11 @@ impl Schema {
         message: Bytes,
         style: impl Fn(Transcoder) -> Transcoder,
     ) -> Result<String> {
+        // The channel has at least the default limit.
+        let (bytes, max) = (message.len(), self.sizes.message_bytes());
+        if bytes > blixard_rpc::proto::encoded_limit_bytes(max) {
+            return Err(Status::resource_exhausted(format!("a response of {bytes} bytes is over the limit of {max} bytes: raise --max-message-bytes")).into());
+        }
         let output = method.output();
         match self
             .convert(&output, |it| style(it).to_json(message.clone()))
@@ -76,8 +81,12 @@ impl Schema {
         let Some(json) = values.recv().await.transpose()? else {
             return Ok(None);
         };
+        let max_bytes = self.sizes.message_bytes();
         let encoded = self
-            .convert(&method.input(), |it| it.to_protobuf(json.get().as_bytes()))
+            .convert(&method.input(), |it| {
+                it.max_message_bytes(max_bytes)
+                    .to_protobuf(json.get().as_bytes())
+            })
             .await;
         encoded.map(Some).map_err(Error::rejected)
     }

@@ -5,6 +5,7 @@ mod credentials;
 mod folder;
 mod remote;
 mod saved;
+mod sizes;
 
 pub(crate) use self::{
     address::{Address, parse_key, parse_relay},

@@ -16,6 +16,7 @@ use clap::Args;
 use iroh::TransportAddr;
 use tokio::time::timeout;
 
+use super::sizes::SizeArgs;
 use super::{
     address::Address,
     credentials::{Credentials, read_key},
@@ -57,6 +58,8 @@ pub(crate) struct TargetArgs {
     /// Beginning of the user agent of gRPC calls
     #[arg(long, value_name = "TEXT", help_heading = "Connection")]
     user_agent: Option<String>,
+    #[command(flatten)]
+    pub(crate) sizes: SizeArgs,
 }
 
 impl TargetArgs {

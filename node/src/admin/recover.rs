@@ -26,7 +26,7 @@ use crate::{
 ///
 /// Returns an error if the node runs, if a majority of the members responds, or if the data cannot be read or written.
 pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
-    let (config, _, network) = NodeConfig::load_all(file)?;
+    let (config, _, server) = NodeConfig::load_all(file)?;
     let id = config.node.id;
     let me = config.members.iter().find(|it| it.id == id);
     let me = me.ok_or("the configuration file does not list the node itself")?;
@@ -36,7 +36,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
     let voters: Vec<u64> = voters.map(|(id, _, _)| *id).collect();
     let members = recovery.members.iter();
     let members: Vec<_> = members.map(|(id, info, _)| (*id, info.clone())).collect();
-    let alive = alive(&config, &network, &members).await?;
+    let alive = alive(&config, &server.network, &members).await?;
     println!("{}", report(id, &recovery, &voters, &alive));
     let running_voters = alive.iter().filter(|it| voters.contains(it)).count();
     if recovery.is_in_doubt() {

@@ -24,14 +24,14 @@ use crate::{
 ///
 /// Returns an error and changes nothing if the backup is damaged, or if the node has data already.
 pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Failure> {
-    let (config, _, network) = NodeConfig::load_all(file)?;
+    let (config, _, server) = NodeConfig::load_all(file)?;
     let (id, data) = (config.node.id, &config.node.data);
     let me = config.members.iter().find(|it| it.id == id);
     let me = me.ok_or("the configuration file does not list the node itself")?;
     check_empty(data, machines_only)?;
     if !machines_only {
         let members: Vec<_> = config.members.iter().map(|it| (it.id, it.info())).collect();
-        let running = alive(&config, &network, &members).await?;
+        let running = alive(&config, &server.network, &members).await?;
         if !running.is_empty() {
             return Err(format!(
                 "the nodes {running:?} run and have data: to restore only node {id}, use --machines-only; to return the cluster to the backup, stop them first, and move their data folders away; nothing was changed"

@@ -6,8 +6,9 @@ use std::{
 };
 
 use blixard_raft_transport::{Member, openraft::MemberInfo};
+use blixard_rpc::runner::ServerConfig;
 use blixard_rpc::{
-    NetworkConfig, Result,
+    Result,
     runner::{self, MigrationStrategy, Mode, RunnerConfig, Transport},
     transport::{
         grpc::GrpcPeer,
@@ -162,6 +163,8 @@ struct File {
     _migration: Option<IgnoredAny>,
     #[serde(rename = "dual")]
     _dual: Option<IgnoredAny>,
+    #[serde(rename = "limits")]
+    _limits: Option<IgnoredAny>,
 }
 
 /// The section `vm`: [`VmSettings`], and a part of [`ExternalHosts`].
@@ -210,10 +213,10 @@ impl NodeConfig {
     }
 
     /// Loads a configuration file, and also returns the settings of relays and links.
-    pub(crate) fn load_all(file: &Path) -> Result<(Self, ExternalHosts, NetworkConfig), Failure> {
+    pub(crate) fn load_all(file: &Path) -> Result<(Self, ExternalHosts, ServerConfig), Failure> {
         let own: File = ConfigFile::read(file)?.parse()?;
-        let (mut runner, network) =
-            RunnerConfig::load_with_network(Some(file), "BLIXARD_NODE", &OWN)?;
+        let server = ServerConfig::load(Some(file), "BLIXARD_NODE", &OWN)?;
+        let mut runner = server.runner.clone();
         runner.migration = over_both(runner.migration, CLUSTER);
         let name = file.display();
         if own.images.is_some() {
@@ -248,8 +251,8 @@ impl NodeConfig {
         // Other members report these relays as a part of their addresses.
         hosts
             .relays
-            .extend(network.relays().iter().map(ToString::to_string));
-        Ok((config, hosts, network))
+            .extend(server.network.relays().iter().map(ToString::to_string));
+        Ok((config, hosts, server))
     }
 
     fn check(&self) -> Result<(), String> {

@@ -26,6 +26,8 @@ pub(crate) struct MethodSettings {
     /// Name on the wire, and the key that sets the name.
     pub(crate) name: Option<(String, Ident)>,
     pub(crate) idempotent: bool,
+    /// Key that declares the method free of side effects.
+    pub(crate) no_side_effects: Option<Ident>,
     /// Key that marks the method as one-way.
     pub(crate) oneway: Option<Ident>,
     pub(crate) deadline: Option<Duration>,
@@ -74,6 +76,8 @@ pub(crate) fn method_settings<'a>(
             out.name = wire_name(&setting, "Greet", errors).map(|name| (name, setting.key));
         } else if setting.is("idempotent") {
             out.idempotent = setting.flag(errors);
+        } else if setting.is("no_side_effects") {
+            out.no_side_effects = setting.flag(errors).then_some(setting.key);
         } else if setting.is("oneway") {
             out.oneway = setting.flag(errors).then_some(setting.key);
         } else if setting.is("deadline") {
@@ -91,6 +95,12 @@ pub(crate) fn method_settings<'a>(
         } else {
             setting.unknown("method setting", METHOD_KEYS, errors);
         }
+    }
+    if let Some(key) = out.no_side_effects.take_if(|_| out.oneway.is_some()) {
+        errors.at(
+            key,
+            "a one-way method has only side effects: remove `no_side_effects`",
+        );
     }
     out
 }
@@ -154,6 +164,7 @@ const SERVICE_EXAMPLE: &str = r#"package = "demo.v1", name = "Greeter""#;
 const METHOD_KEYS: &[&str] = &[
     "name",
     "idempotent",
+    "no_side_effects",
     "oneway",
     "deadline",
     "priority",

@@ -28,6 +28,14 @@ impl Extensions {
         self.0.is_none()
     }
 
+    /// Returns whether these are the values of `other` and one more.
+    pub(crate) fn follows(&self, other: &Self) -> bool {
+        let before = self.0.as_ref().and_then(|it| it.before.0.as_ref());
+        before
+            .zip(other.0.as_ref())
+            .is_some_and(|(a, b)| Arc::ptr_eq(a, b))
+    }
+
     pub(crate) fn get<T: Any>(&self) -> Option<&T> {
         let mut entry = self.0.as_deref();
         while let Some(Entry { value, before }) = entry {

@@ -7,6 +7,8 @@ mod error;
 mod execution;
 mod expiry;
 mod extensions;
+#[cfg(feature = "grpc")]
+mod http_caller;
 mod kept;
 mod key_id;
 mod panic;
@@ -33,13 +35,14 @@ pub use error::{Fallible, fails_with};
 pub(crate) use execution::Executions;
 pub(crate) use expiry::{Expiry, Side};
 pub(crate) use extensions::Extensions;
+#[cfg(feature = "grpc")]
+pub use http_caller::HttpCaller;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
 pub(crate) use panic::catch;
 #[cfg(feature = "grpc")]
 pub(crate) use payload::Wish;
-#[cfg(any(feature = "grpc", feature = "transcode"))]
 pub(crate) use payload::check_size;
 pub use payload::{Batch, Body, BodyStream, Sender, Streaming};
 pub(crate) use payload::{Coding, Compression, Encoded, check_metadata};

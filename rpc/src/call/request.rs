@@ -5,6 +5,8 @@ use std::{any::Any, fmt, sync::Arc};
 use tokio::time::Instant;
 
 use super::{Body, Compression, Executions, Extensions, Peer, Recall, Wait};
+use crate::method::Shape;
+use crate::size_limits::SizeLimits;
 use crate::{
     codec::Codec,
     metadata::Metadata,
@@ -29,6 +31,12 @@ impl Method {
             Self::Known(method) => method.path,
             Self::Path(path) => path,
         }
+    }
+
+    /// Returns whether the method is not known to be unary.
+    #[inline]
+    pub(crate) fn may_stream(&self) -> bool {
+        self.descriptor().is_none_or(|it| it.shape != Shape::Unary)
     }
 
     /// Returns the descriptor, if the method is known.
@@ -73,6 +81,8 @@ pub struct Request {
     /// Whether a handler makes this call.
     pub(crate) is_nested: bool,
     pub(crate) wait: Wait,
+    /// Limits of the side that holds the request.
+    pub(crate) sizes: SizeLimits,
     /// Compression of the individual messages, on transports that compress.
     pub(crate) compression: Option<Arc<Compression>>,
     /// Values that middleware passes to the handler.
@@ -113,6 +123,7 @@ impl Request {
             has_own_deadline: false,
             is_nested: false,
             wait: Wait::No,
+            sizes: SizeLimits::new(),
             compression: None,
             extensions: Extensions::new(),
             executions: Executions::UNWATCHED,
@@ -133,6 +144,7 @@ impl Request {
             has_own_deadline: self.has_own_deadline,
             is_nested: self.is_nested,
             wait: self.wait,
+            sizes: self.sizes,
             compression: self.compression.clone(),
             extensions: self.extensions.clone(),
             executions: self.executions.clone(),

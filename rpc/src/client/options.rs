@@ -10,10 +10,11 @@ use std::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Compression, Context, Response, Wait, check_metadata},
     metadata::{InvalidMetadata, Metadata},
-    method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
+    method::{MethodDescriptor, Priority},
     observe::names::{TRACEPARENT, TRACESTATE},
     status::{Result, Status},
 };
@@ -119,8 +120,8 @@ impl CallOptions {
         self
     }
 
-    /// Sets the maximum size of a message in each direction, in bytes. The value replaces the limit of the method on the client, and is at
-    /// most [`MAX_MESSAGE_BYTES`]. The server applies its own limit.
+    /// Sets the maximum size of a message in each direction, in bytes. The value replaces the limits of the method and of the channel,
+    /// up to [`SizeLimits::HIGHEST`]. The server applies its own limit.
     #[must_use]
     pub const fn max_message_bytes(mut self, max: usize) -> Self {
         self.max_message_bytes = Some(max);
@@ -176,11 +177,12 @@ impl CallOptions {
     ///
     /// # Errors
     /// Returns `INVALID_ARGUMENT` or `RESOURCE_EXHAUSTED` if the metadata cannot be sent.
-    pub(super) fn check(&self, method: &MethodDescriptor) -> Result<()> {
+    pub(super) fn check(&self, method: &MethodDescriptor, sizes: SizeLimits) -> Result<()> {
         if let Some(error) = &self.invalid {
             return Err(Status::from(error.clone()).with_not_accepted());
         }
-        check_metadata(&self.metadata, method.path, "request").map_err(Status::with_not_accepted)
+        check_metadata(&self.metadata, sizes, method.path, "request")
+            .map_err(Status::with_not_accepted)
     }
 
     pub(super) fn deadline_of(&self, method: &MethodDescriptor) -> Option<Instant> {
@@ -194,11 +196,14 @@ impl CallOptions {
         })
     }
 
-    pub(super) fn limit_of(&self, method: &MethodDescriptor) -> usize {
-        self.max_message_bytes.map_or_else(
-            || method.message_limit_bytes(),
-            |max| max.min(MAX_MESSAGE_BYTES),
-        )
+    /// Returns the limit for messages, and raises `sizes` to it.
+    pub(super) fn limit_of(&self, method: &MethodDescriptor, sizes: &mut SizeLimits) -> usize {
+        let Some(max) = self.max_message_bytes else {
+            return method.limit_within(*sizes);
+        };
+        let own = sizes.max_message_bytes(max);
+        *sizes = sizes.max(own);
+        own.message_bytes()
     }
 
     pub(super) fn compression(&self) -> Option<Arc<Compression>> {

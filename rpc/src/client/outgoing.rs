@@ -38,8 +38,13 @@ impl<Q: Send + 'static, E: CallError> BodyStream for Requests<Q, E> {
 
     fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
         let this = self.get_mut();
+        // A stream that lets other tasks run is not idle.
+        let yields = this.stream.yields;
         let polled = catch(this.path, "request stream", || this.stream.poll_batch(cx))
             .unwrap_or_else(|panicked| this.stream.fail(panicked));
+        if yields && polled.is_pending() {
+            return polled;
+        }
         this.watch(polled)
     }
 }

@@ -11,6 +11,7 @@ use super::{
     outgoing::{Progress, Requests},
     pending::PendingCall,
 };
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{
         Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
@@ -186,10 +187,10 @@ impl<C: Dispatch> Client<C> {
     }
 
     fn begin(&self, method: &'static MethodDescriptor) -> Result<Outgoing<'_>> {
-        let options = self.options.as_deref();
+        let (options, mut sizes) = (self.options.as_deref(), self.channel.size_limits());
         let (deadline, parent) = match options {
             Some(options) => {
-                options.check(method)?;
+                options.check(method, sizes)?;
                 (options.deadline_of(method), options.parent().cloned())
             }
             None => (after(method.deadline), None),
@@ -197,10 +198,11 @@ impl<C: Dispatch> Client<C> {
         Ok(Outgoing {
             method,
             options,
-            limit_bytes: options.map_or_else(
-                || method.message_limit_bytes(),
-                |options| options.limit_of(method),
-            ),
+            limit_bytes: match options {
+                Some(options) => options.limit_of(method, &mut sizes),
+                None => method.limit_within(sizes),
+            },
+            sizes,
             deadline,
             expiry: Expiry::new(Method::Known(method), Side::Client, deadline, parent)?,
         })
@@ -369,6 +371,7 @@ struct Outgoing<'a> {
     method: &'static MethodDescriptor,
     options: Option<&'a CallOptions>,
     limit_bytes: usize,
+    sizes: SizeLimits,
     deadline: Option<tokio::time::Instant>,
     expiry: Expiry,
 }
@@ -396,6 +399,7 @@ impl Outgoing<'_> {
         let Some(options) = self.options else {
             return Request {
                 deadline: self.deadline,
+                sizes: self.sizes,
                 ..Request::new(self.method, codec, body)
             };
         };
@@ -403,6 +407,7 @@ impl Outgoing<'_> {
         Request {
             metadata: options.request_metadata(),
             deadline: self.deadline,
+            sizes: self.sizes,
             priority: options.priority_of(method),
             compression: options.compression(),
             is_nested: options.is_nested,

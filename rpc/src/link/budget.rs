@@ -25,6 +25,7 @@ use super::{
     accounts::Accounts,
     limits::{MAX_INBOUND_BYTES, MAX_OUTBOUND_BYTES},
 };
+use crate::wire::limits::MAX_PAYLOAD_BYTES;
 use crate::{
     observe::LogLimiter,
     quota::{Account, Charge, Exceeded},
@@ -139,7 +140,7 @@ impl Budget {
     ///
     /// The permit covers the whole payload, so that every payload that was begun can be completed.
     pub(super) async fn inbound(self, bytes: usize) -> OwnedSemaphorePermit {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(bytes.min(MAX_PAYLOAD_BYTES)).unwrap_or(u32::MAX);
         Arc::clone(&self.0.inbound)
             .acquire_many_owned(bytes)
             .await
@@ -148,7 +149,7 @@ impl Budget {
 
     /// Returns a permit to write a large message of `bytes`, or `None` if the budget is exhausted.
     pub(super) fn try_outbound(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let bytes = u32::try_from(bytes.min(MAX_OUTBOUND_BYTES)).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(bytes.min(MAX_PAYLOAD_BYTES)).unwrap_or(u32::MAX);
         Arc::clone(&self.0.outbound)
             .try_acquire_many_owned(bytes)
             .ok()
@@ -156,7 +157,7 @@ impl Budget {
 
     /// Waits in first-in, first-out order until a large message of `bytes` may be written.
     pub(super) async fn outbound(&self, bytes: usize) -> OwnedSemaphorePermit {
-        let bytes = u32::try_from(bytes.min(MAX_OUTBOUND_BYTES)).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(bytes.min(MAX_PAYLOAD_BYTES)).unwrap_or(u32::MAX);
         Arc::clone(&self.0.outbound)
             .acquire_many_owned(bytes)
             .await

@@ -1,12 +1,6 @@
-//! Limits of a connection, and the check of a message's size. The limits of single frames are in [`wire::limits`].
+//! Limits of a connection. The limits of single frames are in [`crate::wire::limits`].
 
-use bytes::Bytes;
-
-use crate::{
-    method::Priority,
-    status::{Result, Status},
-    wire::{self, limits::MAX_PAYLOAD_BYTES},
-};
+use crate::{method::Priority, wire::limits::MAX_PAYLOAD_BYTES};
 
 /// Maximum number of concurrent calls of a client until the server's hello announces the server's own limit.
 pub const DEFAULT_MAX_CALLS: u32 = 1024;
@@ -25,6 +19,8 @@ pub const MAX_LANES_PER_CONNECTION: usize = 2 * MAX_LANES * Priority::ALL.len();
 pub const MAX_UNREAD_STREAMS: usize = 96;
 
 /// Maximum number of bytes of partly received large messages per connection. Further large messages wait, and so do their senders.
+///
+/// A message above the default limit counts as one of that size, in both directions.
 pub const MAX_INBOUND_BYTES: usize = 4 * MAX_PAYLOAD_BYTES;
 
 /// Maximum number of bytes of large messages that one side of a connection writes concurrently.
@@ -53,20 +49,3 @@ pub(super) const UNCOUNTED_BYTES: usize = 64 * 1024 + 4;
 
 /// Maximum size of the fields of a head other than the method path and the metadata.
 pub(super) const HEAD_ROOM_BYTES: usize = 64;
-
-/// Checks that a message is within the size limit of the protocol.
-///
-/// # Errors
-/// `RESOURCE_EXHAUSTED`, not accepted, if the message is too large.
-#[inline]
-pub(super) fn check_size(message: &Bytes) -> Result<()> {
-    let limit = wire::limits::MAX_ENCODED_BYTES;
-    if message.len() <= limit {
-        return Ok(());
-    }
-    Err(Status::resource_exhausted(format!(
-        "the message has {} bytes, the limit is {limit} bytes: send it in parts, as a stream",
-        message.len()
-    ))
-    .with_not_accepted())
-}

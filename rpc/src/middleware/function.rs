@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use futures_util::TryFutureExt as _;
 
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Request, Response},
     connectivity::ChannelState,
@@ -80,6 +81,10 @@ where
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.executions.watch();
         (self.function)(request, self.next.clone()).map_err(check)
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.next.0.size_limits()
     }
 
     fn channel_state(&self) -> ChannelState {

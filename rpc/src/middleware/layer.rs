@@ -42,6 +42,10 @@ macro_rules! as_inner {
             self.inner.close_channel()
         }
 
+        fn size_limits(&self) -> $crate::size_limits::SizeLimits {
+            self.inner.size_limits()
+        }
+
         fn channel_state(&self) -> $crate::connectivity::ChannelState {
             self.inner.channel_state()
         }

@@ -37,6 +37,17 @@ fn is_error(side: Side, code: Code) -> bool {
     }
 }
 
+/// Returns the host and the port that the caller has named.
+#[cfg(feature = "grpc")]
+fn server(request: &Request) -> Option<(String, Option<u16>)> {
+    let caller = request.extension::<crate::call::HttpCaller>()?;
+    let authority: http::uri::Authority = caller.authority.as_ref()?.parse().ok()?;
+    Some((
+        authority.host().trim_matches(['[', ']']).to_owned(),
+        authority.port_u16(),
+    ))
+}
+
 /// Functions for one version of OpenTelemetry. They do nothing if the subscriber has no layer of this version.
 struct Version {
     start: fn(&Span, Side, &mut Request) -> Option<TraceContext>,
@@ -71,6 +82,18 @@ macro_rules! version {
             span.record("otel.kind", if side == Side::Server { "server" } else { "client" });
             span.set_attribute("rpc.system.name", SYSTEM);
             span.set_attribute("rpc.method", method.unwrap_or("_OTHER"));
+            if method.is_none() {
+                let path = request.method.path().trim_start_matches('/');
+                let path = &path[..path.floor_char_boundary(MAX_ORIGINAL_BYTES)];
+                span.set_attribute("rpc.method_original", path.to_owned());
+            }
+            #[cfg(feature = "grpc")]
+            if let Some((host, port)) = server(request).filter(|_| side == Side::Server) {
+                span.set_attribute("server.address", host);
+                if let Some(port) = port {
+                    span.set_attribute("server.port", i64::from(port));
+                }
+            }
             if let (Side::Server, Peer::Address(address)) = (side, &request.peer) {
                 span.set_attribute("network.peer.address", address.ip().to_string());
                 span.set_attribute("network.peer.port", i64::from(address.port()));
@@ -94,6 +117,8 @@ macro_rules! version {
         }
 
         fn end(span: &Span, side: Side, code: Code) {
+            span.set_attribute("rpc.status_code", code.name());
+            // The name before version 1.45 of the conventions, which dashboards may use.
             span.set_attribute("rpc.response.status_code", code.name());
             if is_error(side, code) {
                 span.set_attribute("error.type", code.name());
@@ -116,3 +141,6 @@ const VERSIONS: &[Version] = &[
 
 /// Value of `rpc.system.name`, on all transports.
 const SYSTEM: &str = "blixard_rpc";
+
+/// Maximum length of the path of an unknown method in a span.
+const MAX_ORIGINAL_BYTES: usize = 256;

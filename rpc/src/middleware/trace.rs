@@ -15,7 +15,6 @@ use crate::{
     dispatch::{Dispatch, Layer},
     observe::{Side, TraceContext, names},
     status::Result,
-    wire::metadata_fits,
 };
 
 /// Creates a span named `call` for each call. The span lasts until the response stream ends. Its fields are `side`, `service`, `method`,
@@ -36,8 +35,10 @@ use crate::{
 /// | `opentelemetry-0-33` | 0.33 | 0.34 |
 ///
 /// An exported span is named after its method (`demo.v1.Greeter/Greet`), and has the kind client or server. Its attributes are
-/// `rpc.system.name` (`blixard_rpc`), `rpc.method`, `rpc.response.status_code` and, after a failure, `error.type`. Servers add
-/// `network.peer.address` and `network.peer.port` for callers without a key or a certificate. A layer does not know `server.address`.
+/// `rpc.system.name` (`blixard_rpc`), `rpc.method`, `rpc.status_code` (also under its former name
+/// `rpc.response.status_code`), `rpc.method_original` for unknown methods and, after a failure, `error.type`. Servers add
+/// `network.peer.address` and `network.peer.port` for callers without a key or a certificate. Over gRPC, they add
+/// `server.address` and `server.port`, which a layer of a client does not know.
 #[derive(Clone, Copy, Debug)]
 pub struct Trace {
     side: Side,
@@ -82,7 +83,7 @@ impl Trace {
         });
         trace.inject(&mut request.metadata);
         // The trace is omitted if the metadata would exceed its limit, so that tracing never causes a call to be rejected.
-        if parent.is_none() && !metadata_fits(&request.metadata) {
+        if parent.is_none() && !request.sizes.allow(&request.metadata) {
             request.metadata.remove(names::TRACEPARENT);
             request.metadata.remove(names::TRACESTATE);
         }

@@ -36,6 +36,10 @@ use crate::{
 /// [`MAX_ADDRESSES`](super::MAX_ADDRESSES). Each call uses the less busy of two connections that are chosen at random. The name is looked
 /// up again every 30 seconds and after a connection has ended.
 ///
+/// When streams take seven eighths of the calls that the server allows on a connection, the pool opens a further one: up to 256 for an
+/// address, or as many as 16,384 calls need. Each has a [`Session`](crate::peers::Session) of its own. A channel that offers services
+/// keeps to one connection.
+///
 /// A server may close a connection at any time, for example to limit its age. The pool then opens a new connection, and calls in flight
 /// complete on the old one.
 ///
@@ -200,7 +204,7 @@ impl<C: Connect> Inner<C> {
         let targets = self.lock();
         targets
             .values()
-            .flat_map(|target| target.entries())
+            .flat_map(|target| target.all_entries())
             .collect()
     }
 
@@ -348,7 +352,7 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
                 return Ok(());
             }
             self.deliveries.close().await;
-            let entries = self.target.entries();
+            let entries = self.target.all_entries();
             let closed = join_all(entries.iter().map(|entry| entry.close())).await;
             closed.into_iter().collect()
         })

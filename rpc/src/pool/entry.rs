@@ -1,6 +1,7 @@
 //! [`Entry`]: the connection to one address, with the task that opens and watches it. The state machine in [`slot`](super::slot) makes all
 //! decisions.
 
+use std::sync::atomic::AtomicUsize;
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
@@ -37,6 +38,8 @@ pub(super) struct Entry<C: Connect> {
     events: Arc<Events>,
     /// Number of the last attempt whose lost connection was counted as a failed call.
     counted_attempt: AtomicU64,
+    /// Number of calls in flight that may be streams.
+    streams: AtomicUsize,
     /// Whether the program has ended its offer to the peer. A late call must not renew it.
     pub(super) is_withdrawn: AtomicBool,
 }
@@ -101,6 +104,7 @@ impl<C: Connect> Entry<C> {
             }),
             events,
             counted_attempt: AtomicU64::new(0),
+            streams: AtomicUsize::new(0),
             is_withdrawn: AtomicBool::new(false),
         }
     }
@@ -149,6 +153,12 @@ impl<C: Connect> Entry<C> {
     /// Ends the back-off within this time.
     pub(super) fn hurry(&self, within: Duration) {
         self.lock().slot.hurry(Instant::now() + within);
+    }
+
+    /// Returns whether the server has recently closed a connection that has answered no call.
+    pub(super) fn is_turned_away(&self) -> bool {
+        let at = self.lock().slot.turned_away_at();
+        at.is_some_and(|at| at.elapsed() < self.config.backoff.longest)
     }
 
     pub(super) fn is_live(&self) -> bool {
@@ -270,6 +280,7 @@ impl<C: Connect> Entry<C> {
             entry: Arc::clone(self),
             attempt,
             answered: false,
+            is_stream: false,
             connection,
         }
     }
@@ -454,10 +465,41 @@ pub(super) struct Lease<C: Connect> {
     entry: Arc<Entry<C>>,
     attempt: u64,
     answered: bool,
+    is_stream: bool,
     pub(super) connection: C::Connection,
 }
 
 impl<C: Connect> Lease<C> {
+    /// Counts the call, and returns whether the earlier streams leave room for it. An eighth of the
+    /// places remains for the unary calls that are in flight. A new connection may not know its limit
+    /// yet, so `at_most` is that of an earlier one.
+    #[inline]
+    pub(super) fn claim(&mut self, is_stream: bool, at_most: usize) -> bool {
+        let streams = &self.entry.streams;
+        self.is_stream = is_stream;
+        let before = if is_stream {
+            streams.fetch_add(1, Ordering::Relaxed)
+        } else {
+            streams.load(Ordering::Relaxed)
+        };
+        before == 0 || {
+            let max = C::max_calls(&self.connection).min(at_most);
+            before < max - max / 8
+        }
+    }
+
+    /// Undoes [`claim`](Self::claim).
+    #[inline]
+    pub(super) fn unclaim(&mut self) {
+        if std::mem::take(&mut self.is_stream) {
+            self.entry.streams.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn peer(&self) -> &C::Peer {
+        &self.entry.peer
+    }
+
     /// Records that the call was answered. The connection then counts as useful, even if the server closes it early.
     pub(super) const fn answered(&mut self) {
         self.answered = true;
@@ -486,6 +528,7 @@ impl<C: Connect> Lease<C> {
 
 impl<C: Connect> Drop for Lease<C> {
     fn drop(&mut self) {
+        self.unclaim();
         let (attempt, answered) = (self.attempt, self.answered);
         self.entry
             .lock()

@@ -94,6 +94,12 @@ impl<C: Connect> Policy for Attempts<'_, C> {
                 (request.wait, self.channel),
             )
             .await?;
+        if !lease.claim(request.method.may_stream(), usize::MAX) {
+            let (method, recall) = (&request.method, request.recall.as_ref());
+            lease =
+                Box::pin(target.overflow(lease, method, request.deadline, recall, self.channel))
+                    .await;
+        }
         match lease.connection.dispatch(request).await {
             Ok(mut response) => {
                 lease.answered();

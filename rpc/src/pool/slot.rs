@@ -279,6 +279,10 @@ impl<K: Clone> Slot<K> {
         self.drained_at
     }
 
+    pub(super) fn turned_away_at(&self) -> Option<Instant> {
+        self.drained_at.filter(|_| !self.answered)
+    }
+
     pub(super) const fn silent_until(&self) -> Option<Instant> {
         self.silent_until
     }

@@ -14,6 +14,7 @@ use super::{
     entry::{Answer, Entry, Events, Lease},
     slot::after,
 };
+use crate::observe::LogLimiter;
 use crate::{
     call::{Codec, Deliveries, Expiry, Method, Recall, Side, Wait, unless_recalled},
     code::Code,
@@ -34,6 +35,13 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of connected addresses of a name. Further addresses are ignored.
 pub const MAX_ADDRESSES: usize = 256;
 
+/// Maximum number of connections to one address.
+const MAX_CONNECTIONS_PER_ADDRESS: usize = 256;
+
+/// Number of concurrent calls to one address above which no further connection is opened. By
+/// default, an iroh server allows a peer as many.
+const MAX_CALLS_PER_ADDRESS: usize = 16_384;
+
 /// Admits one more connection, which is already included in the count. If the pool is full, an idle connection is closed, provided that a
 /// call waits for the new connection.
 pub(super) type Admit = Box<dyn Fn(HasWaiter) -> Result<()> + Send + Sync>;
@@ -49,6 +57,8 @@ pub(super) struct Target<C: Connect> {
     admit: Admit,
     events: Arc<Events>,
     addressing: Addressing<C>,
+    /// Further connections to addresses whose first connection is full of streams.
+    further: Mutex<Vec<Arc<Entry<C>>>>,
     /// Limits the retries of calls to this peer.
     pub(super) throttle: Throttle,
     /// Number of request bytes that are buffered for sending calls to this peer again.
@@ -127,6 +137,7 @@ impl<C: Connect> Target<C> {
             admit,
             events,
             addressing,
+            further: Mutex::default(),
             throttle: Throttle::new(),
             kept_bytes: Arc::default(),
         }
@@ -196,6 +207,83 @@ impl<C: Connect> Target<C> {
         }
     }
 
+    /// Replaces the lease of a connection that is full of streams. If there is no further connection,
+    /// the call keeps `full` and waits for a place on it.
+    pub(super) async fn overflow(
+        self: &Arc<Self>,
+        mut full: Lease<C>,
+        method: &Method,
+        deadline: Option<Instant>,
+        recall: Option<&Arc<Recall>>,
+        channel: &Deliveries,
+    ) -> Lease<C> {
+        static FULL: LogLimiter = LogLimiter::new();
+        // Each connection with an offer would be another session of this peer.
+        if self.connect.stays_connected() {
+            return full;
+        }
+        full.unclaim();
+        let max_calls = C::max_calls(&full.connection).max(1);
+        for number in 1..MAX_CALLS_PER_ADDRESS
+            .div_ceil(max_calls)
+            .min(MAX_CONNECTIONS_PER_ADDRESS)
+        {
+            let entry = self.further(full.peer(), number - 1);
+            let lease = match entry.try_acquire() {
+                Some(lease) => Ok(lease),
+                None if entry.is_turned_away() => break,
+                None => {
+                    Arc::new(self.member(entry))
+                        .connected(method, deadline, recall, (Wait::No, channel))
+                        .await
+                }
+            };
+            let Ok(mut lease) = lease else { break };
+            if lease.claim(method.may_stream(), max_calls) {
+                return lease;
+            }
+        }
+        if !full.claim(method.may_stream(), max_calls)
+            && let Some(left_out) = FULL.permit()
+        {
+            tracing::warn!(
+                peer = ?full.peer(), max_calls, left_out,
+                "streams fill all connections that the pool can open, so calls may wait: end \
+                 streams, or raise the server's limit on the calls of a connection"
+            );
+        }
+        full
+    }
+
+    /// Returns a further entry for an address, and creates it if necessary.
+    fn further(&self, peer: &C::Peer, index: usize) -> Arc<Entry<C>> {
+        let mut further = lock(&self.further);
+        if let Some(entry) = further.iter().filter(|it| it.peer == *peer).nth(index) {
+            return Arc::clone(entry);
+        }
+        // The addresses of a name change.
+        further.retain(|it| it.peer == *peer || Arc::strong_count(it) > 1 || it.is_live());
+        let entry = self.new_entry(peer.clone());
+        further.push(Arc::clone(&entry));
+        entry
+    }
+
+    fn new_entry(&self, peer: C::Peer) -> Arc<Entry<C>> {
+        Arc::new(Entry::new(
+            peer,
+            Arc::clone(&self.connect),
+            self.config,
+            Arc::clone(&self.events),
+        ))
+    }
+
+    /// Returns the entries of all connections.
+    pub(super) fn all_entries(&self) -> Vec<Arc<Entry<C>>> {
+        let mut entries = self.entries();
+        entries.extend_from_slice(&lock(&self.further));
+        entries
+    }
+
     /// Shortens the back-offs for a call that waits.
     fn hurry(&self) {
         for entry in self.entries() {
@@ -246,12 +334,13 @@ impl<C: Connect> Target<C> {
             admit: Box::new(move |has_waiter| (group.admit)(has_waiter)),
             events: Arc::clone(&self.events),
             addressing: Addressing::Single(entry),
+            further: Mutex::default(),
             throttle: Throttle::new(),
             kept_bytes: Arc::clone(&self.kept_bytes),
         }
     }
 
-    /// Returns the current entries.
+    /// Returns the first entry of each address.
     pub(super) fn entries(&self) -> Vec<Arc<Entry<C>>> {
         match &self.addressing {
             Addressing::Single(entry) => vec![Arc::clone(entry)],
@@ -279,7 +368,7 @@ impl<C: Connect> Target<C> {
 
     /// Removes all connections from the pool. Calls on them continue.
     pub(super) fn evict(&self) {
-        for entry in self.entries() {
+        for entry in self.all_entries() {
             entry.evict();
         }
     }
@@ -486,12 +575,7 @@ impl<C: Connect> Target<C> {
             }
             match before.iter().position(|entry| entry.peer == peer) {
                 Some(at) => entries.push(before.swap_remove(at)),
-                None => added.push(Arc::new(Entry::new(
-                    peer,
-                    Arc::clone(&self.connect),
-                    self.config,
-                    Arc::clone(&self.events),
-                ))),
+                None => added.push(self.new_entry(peer)),
             }
         }
         // Existing entries come first, so that the limit does not disconnect them.
@@ -574,8 +658,8 @@ impl<C: Connect> Drop for FailOnDrop<C> {
     }
 }
 
-fn lock<C: Connect>(addresses: &Mutex<Addresses<C>>) -> MutexGuard<'_, Addresses<C>> {
-    addresses.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -37,10 +37,13 @@ pub const MEMORY_FACTOR: usize = 32;
 /// Memory that any message may use regardless of its length, in bytes, before it takes a share of [`MAX_UNFOLDED_BYTES`].
 pub const MEMORY_FLOOR_BYTES: usize = 1 << 20;
 
-/// Maximum memory of a decoded message in bytes, in both codecs and regardless of its length: 384 MiB.
+/// Maximum memory of a decoded message in bytes, in both codecs: 384 MiB, or nine times its length if that is more.
 ///
 /// A struct whose optional parts are large and mostly absent should box them.
 pub const MAX_MEMORY_BYTES: usize = 384 << 20;
+
+/// Memory for each byte of a message that only raised limits allow. Any flat list of numbers fits.
+const LONG_MESSAGE_FACTOR: usize = MIN_VALUE_BYTES + 1;
 
 /// Maximum memory that all decoded messages of this process may use beyond their free amounts, in bytes: 1 GiB.
 pub const MAX_UNFOLDED_BYTES: usize = 1 << 30;
@@ -81,6 +84,13 @@ impl Budget {
         let memory = len
             .saturating_mul(MEMORY_FACTOR)
             .saturating_add(MEMORY_FLOOR_BYTES);
+        let long = len.saturating_mul(LONG_MESSAGE_FACTOR);
+        let most = if long > MAX_MEMORY_BYTES {
+            long
+        } else {
+            MAX_MEMORY_BYTES
+        };
+        let memory = if memory < most { memory } else { most };
         Self {
             depth: MAX_DEPTH,
             nested: MAX_NESTED_BYTES,

@@ -6,6 +6,7 @@ use super::{
     read_ahead::{Arrived, ReadAhead},
     stream::RequestFailure,
 };
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Body, Codec, Expiry, Request, Response, Side},
     code::Code,
@@ -92,6 +93,10 @@ impl<D: Dispatch> Dispatch for Relay<D> {
             Arrived::Part(responses) => expiry.limit(Body::stream(responses.ended_by(failure))),
         };
         Ok(response)
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.upstream.size_limits()
     }
 
     fn channel_state(&self) -> ChannelState {

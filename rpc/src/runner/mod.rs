@@ -82,7 +82,7 @@ mod service_runner;
 #[cfg(feature = "config")]
 pub use config::{
     Compression, ConfigError, GrpcLimits, GrpcSettings, IrohSettings, Relays, RunnerConfig,
-    TlsSettings, WebOrigins,
+    ServerConfig, TlsSettings, WebOrigins,
 };
 pub use dual::{
     DualChannel, DualConfig, DualStats, MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES, SideStats, Standing,

@@ -2,6 +2,7 @@
 
 use futures_util::TryFutureExt as _;
 
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Request, Response},
     dispatch::Dispatch,
@@ -16,6 +17,10 @@ impl<D: Dispatch> Dispatch for Checked<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.executions.watch();
         self.0.dispatch(request).map_err(check)
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.0.size_limits()
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

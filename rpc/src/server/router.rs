@@ -9,6 +9,7 @@ use super::{
 };
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 use crate::peers::Presence;
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
@@ -30,8 +31,9 @@ pub struct Router {
     layered: Option<Channel>,
     /// The [`Shutdown`] of the server and the session of a connection. Requests share this list, so
     /// that they allocate nothing.
-    extensions: Extensions,
+    pub(crate) extensions: Extensions,
     pub(crate) peers: Option<ConnectedPeers>,
+    sizes: SizeLimits,
 }
 
 impl Router {
@@ -136,6 +138,13 @@ impl Router {
             .is_some_and(|it| it.fallback.is_some())
     }
 
+    /// Sets the limits for messages and metadata with which all transports serve this router.
+    #[must_use]
+    pub const fn limits(mut self, sizes: SizeLimits) -> Self {
+        self.sizes = sizes;
+        self
+    }
+
     /// Lists the connections on which iroh and gRPC serve this router in `peers`.
     #[must_use]
     pub fn peers(mut self, peers: &ConnectedPeers) -> Self {
@@ -229,7 +238,9 @@ impl Router {
         if !self.extensions.is_empty() {
             if request.extensions.is_empty() {
                 request.extensions = self.extensions.clone();
-            } else if let Some(shutdown) = self.extensions.get::<Shutdown>() {
+            } else if !request.extensions.follows(&self.extensions)
+                && let Some(shutdown) = self.extensions.get::<Shutdown>()
+            {
                 request.set_extension(shutdown.clone());
                 if let Some(session) = self.extensions.get::<Session>() {
                     request.set_extension(session.clone());
@@ -285,6 +296,11 @@ impl Dispatch for Router {
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
         self.services.resolve(path)
+    }
+
+    #[inline]
+    fn size_limits(&self) -> SizeLimits {
+        self.sizes
     }
 }
 

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::subscription::Subscription;
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
@@ -23,7 +24,6 @@ use crate::{
     method::MethodDescriptor,
     proto::Unfolded,
     status::{Result, Status},
-    wire::{limits::MAX_METADATA_BYTES, metadata_fits},
 };
 
 /// An incoming call to a method of the service. `A` is the type of its result, which is always [`Response`].
@@ -55,7 +55,10 @@ impl Call {
         takes_context: bool,
     ) -> Self {
         Self {
-            context: HandlerContext(takes_context.then(|| Context::of(&mut request))),
+            context: HandlerContext(
+                takes_context.then(|| Context::of(&mut request)),
+                request.sizes,
+            ),
             side: Side::of_handler(request.has_own_deadline),
             body: request.body,
             codec: request.codec,
@@ -236,7 +239,7 @@ impl Call {
             Coding::of_requests(self.method).decode(
                 message,
                 self.codec,
-                self.method.message_limit_bytes(),
+                self.method.limit_within(self.context.1),
                 self.method.path,
             )
         })
@@ -246,7 +249,7 @@ impl Call {
         Streaming::from_body(
             mem::replace(&mut self.body, Body::empty()),
             self.codec,
-            self.method.message_limit_bytes(),
+            self.method.limit_within(self.context.1),
             self.method.path,
             Coding::of_requests(self.method).decoder(),
         )
@@ -258,7 +261,7 @@ impl Call {
             Coding::of_responses(self.method).encode_owned(
                 response,
                 self.codec,
-                self.method.message_limit_bytes(),
+                self.method.limit_within(self.context.1),
                 self.method.path,
             )
         });
@@ -287,7 +290,7 @@ impl Call {
                 stream,
                 Coding::of_responses(self.method),
                 self.codec,
-                self.method.message_limit_bytes(),
+                self.method.limit_within(self.context.1),
                 self.method.path,
             ),
             method: self.method,
@@ -385,9 +388,9 @@ impl<R: Send + 'static, E: CallError> Responses<R, E> {
     }
 }
 
-/// The context of the handler, if the method takes one. Dropping this value marks the context as ended.
+/// The context of the handler, if the method takes one, and the limits of the call. Dropping this value marks the context as ended.
 #[derive(Debug, Default)]
-struct HandlerContext(Option<Context>);
+struct HandlerContext(Option<Context>, SizeLimits);
 
 impl HandlerContext {
     /// Takes the initial metadata that the handler has set.
@@ -418,7 +421,7 @@ impl HandlerContext {
             return Ok(Metadata::new());
         };
         let metadata = take(context);
-        check_metadata(&metadata, method.path, "response")?;
+        check_metadata(&metadata, self.1.of_responses(), method.path, "response")?;
         Ok(metadata)
     }
 
@@ -432,16 +435,9 @@ impl HandlerContext {
         let mut metadata = mem::take(status.metadata_mut());
         metadata.extend(context.take_headers());
         metadata.extend(context.take_trailers());
-        if metadata_fits(&metadata) {
+        if self.1.allow_in_status(&metadata, status.code()) {
             status.with_metadata(metadata)
         } else {
-            tracing::warn!(
-                path = context.path(),
-                code = %status.code(),
-                bytes = metadata.size_bytes(),
-                limit_bytes = MAX_METADATA_BYTES,
-                "the metadata of a status was left out: it exceeds MAX_METADATA_BYTES; send less, or send it as a message"
-            );
             status
         }
     }

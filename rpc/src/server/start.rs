@@ -7,20 +7,24 @@ use std::{
     task::{Context, Poll, Waker, ready},
 };
 
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Request, Response},
     dispatch::{BoxFuture, Dispatch},
     status::{Result, Status},
-    wire,
 };
 
 /// Future of one call in the `Dispatch`. `None` after the call has ended or panicked.
-pub(crate) struct HandlerFuture(Option<BoxFuture<'static, Result<Response>>>);
+pub(crate) struct HandlerFuture(Option<BoxFuture<'static, Result<Response>>>, SizeLimits);
 
 impl HandlerFuture {
     /// Passes the request to the `Dispatch`, which may panic before it returns a future.
     pub(crate) fn new<D: Dispatch>(dispatch: &Arc<D>, request: Request) -> Self {
-        Self(catch_unwind(AssertUnwindSafe(|| dispatch.dispatch_owned(request))).ok())
+        let sizes = request.sizes;
+        Self(
+            catch_unwind(AssertUnwindSafe(|| dispatch.dispatch_owned(request))).ok(),
+            sizes,
+        )
     }
 
     /// Polls the call for the first time. Many handlers never wait. A handler that waits becomes a task, which polls it again immediately and
@@ -58,7 +62,7 @@ impl Future for HandlerFuture {
                 return Poll::Ready(Err(panicked()));
             }
         };
-        check_response(&response)?;
+        check_response(&response, self.1)?;
         Poll::Ready(Ok(response))
     }
 }
@@ -71,7 +75,9 @@ pub(crate) enum Started {
 
 /// Returns the status of a call whose trailing metadata exceeds the limits.
 pub(crate) fn too_many_trailers() -> Status {
-    Status::internal("the handler set more trailing metadata than a response can carry")
+    Status::internal(
+        "the handler set more trailing metadata than a response can carry (`max_metadata_bytes`)",
+    )
 }
 
 /// Returns the status of a call that a panic outside of its handler has ended.
@@ -81,10 +87,10 @@ pub(crate) fn panicked() -> Status {
 
 /// Checks the initial metadata of a response before any part of it is sent. The transport checks the messages.
 #[inline]
-pub(crate) fn check_response(response: &Response) -> Result<()> {
-    if !wire::metadata_fits(&response.metadata) {
+pub(crate) fn check_response(response: &Response, sizes: SizeLimits) -> Result<()> {
+    if !sizes.of_responses().allow(&response.metadata) {
         return Err(Status::internal(
-            "the handler set more initial metadata than a response can carry",
+            "the handler set more initial metadata than a response can carry (`max_metadata_bytes`)",
         ));
     }
     Ok(())

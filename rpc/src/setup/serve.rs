@@ -13,6 +13,7 @@ use super::address::resolve;
 #[cfg(feature = "iroh")]
 use super::{endpoint::Identity, over_iroh::OverIroh};
 use super::{serving::Serving, signal::Signals};
+use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{self, GrpcServer};
 #[cfg(feature = "iroh")]
@@ -81,6 +82,12 @@ impl Serve {
     /// Sets the time in which calls in flight can complete during a shutdown. The default is five seconds.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
+        self
+    }
+
+    /// Sets the limits for messages and metadata.
+    pub fn limits(mut self, sizes: SizeLimits) -> Self {
+        self.router = self.router.limits(sizes);
         self
     }
 

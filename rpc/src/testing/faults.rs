@@ -14,6 +14,7 @@ use std::{
 
 use bytes::Bytes;
 
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Body, BodyStream, Codec, Request, Response},
     connectivity::ChannelState,
@@ -234,6 +235,10 @@ impl<D: Dispatch> Dispatch for Faulty<D> {
         let mut response = response?;
         response.body = cut(response.body, faults.status("was cut"));
         Ok(response)
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.inner.size_limits()
     }
 
     fn channel_state(&self) -> ChannelState {

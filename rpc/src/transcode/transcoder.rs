@@ -12,7 +12,8 @@ use crate::{
     status::{Result, Status},
 };
 
-/// Maximum size of the JSON of a message that servers and tools read: 20 MiB. Names and base64 make JSON larger than protobuf.
+/// Maximum size of the JSON of a message that servers and tools read by default: twice the limit for messages.
+/// Names and base64 make JSON larger than protobuf.
 pub const MAX_JSON_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 
 /// Converts the messages of one type between protobuf and JSON.
@@ -25,6 +26,7 @@ pub struct Transcoder {
     ignores_unknown: bool,
     emits_defaults: bool,
     is_pretty: bool,
+    max_message_bytes: usize,
 }
 
 impl Transcoder {
@@ -36,6 +38,7 @@ impl Transcoder {
             ignores_unknown: false,
             emits_defaults: false,
             is_pretty: false,
+            max_message_bytes: MAX_MESSAGE_BYTES,
         }
     }
 
@@ -60,6 +63,13 @@ impl Transcoder {
         self
     }
 
+    /// Sets the limit for the messages that [`to_protobuf`](Self::to_protobuf) returns. The default is 10 MiB.
+    #[must_use]
+    pub const fn max_message_bytes(mut self, max: usize) -> Self {
+        self.max_message_bytes = max;
+        self
+    }
+
     /// Encodes a message that is given as JSON.
     ///
     /// # Errors
@@ -78,7 +88,11 @@ impl Transcoder {
             .map_err(|error| {
                 Status::invalid_argument(mismatch(&self.message, &track.path(), &error))
             })?;
-        check_size(encoded.len(), MAX_MESSAGE_BYTES, self.message.full_name())?;
+        check_size(
+            encoded.len(),
+            self.max_message_bytes,
+            self.message.full_name(),
+        )?;
         Ok(encoded.into())
     }
 

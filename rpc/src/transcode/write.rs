@@ -72,6 +72,11 @@ impl Serialize for Json<&DynamicMessage> {
                     .with((&*self.of.get_field(&field), &field.kind()))
                     .serialize(out);
             }
+            Form::Time if !has_valid_nanos(self.of) => {
+                return Err(S::Error::custom(
+                    "the nanoseconds of a time are out of range",
+                ));
+            }
             Form::Time | Form::Other => return self.of.serialize(out),
         };
         let mut object = out.serialize_map(None)?;
@@ -119,6 +124,19 @@ impl Serialize for Json<(&Value, &Kind)> {
             }
         }
     }
+}
+
+/// Checks a `Duration` or a `Timestamp`, which prost-reflect would normalize.
+fn has_valid_nanos(time: &DynamicMessage) -> bool {
+    time.transcode_to()
+        .is_ok_and(|prost_types::Duration { seconds, nanos }| {
+            let sign = if time.descriptor().name() == "Duration" {
+                seconds.signum()
+            } else {
+                1
+            };
+            nanos.unsigned_abs() < 1_000_000_000 && sign * i64::from(nanos) >= 0
+        })
 }
 
 fn not_finite(number: f64) -> &'static str {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::oneway::OnewayCalls;
+use crate::call::check_metadata;
 use crate::{
     call::{Body, BodyStream, Codec, Extensions, Peer, Request, Response},
     connectivity::{ChannelState, NetworkPath},
@@ -213,6 +214,7 @@ impl<D: Dispatch> Memory<D> {
             // The whole clone is captured, so that the session lasts until the call has ended.
             let this = this;
             this.way.receive(&mut request);
+            request.sizes = this.inner.size_limits();
             this.inner.dispatch(request).await
         };
         self.way.oneway.carry(request, call).await
@@ -232,6 +234,17 @@ impl<D: Dispatch> Dispatch for Memory<D> {
             return Box::pin(self.dispatch_oneway(request));
         }
         self.way.receive(&mut request);
+        let of_client = mem::replace(&mut request.sizes, self.inner.size_limits());
+        if of_client != request.sizes
+            && let Err(status) = check_metadata(
+                &request.metadata,
+                request.sizes,
+                request.method.path(),
+                "request",
+            )
+        {
+            return Box::pin(ready(Err(status.with_not_accepted())));
+        }
         if request.body.is_stream() || may_be_answered_by_stream(&request) {
             Box::pin(self.dispatch_stream(request))
         } else {

@@ -48,6 +48,15 @@ pub fn take_message<'a>(payload: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Wire
     Ok(Some(message))
 }
 
+/// Returns the message of a payload that has exactly one. The header of the frame has limited its size.
+#[inline]
+pub(crate) fn only_message(payload: &[u8]) -> Option<&[u8]> {
+    let mut rest = payload;
+    let length = take_varint(&mut rest)?;
+    let max_prefix_bytes = encoded_len_varint(length).max(MAX_LENGTH_PREFIX_BYTES);
+    (length == rest.len() as u64 && payload.len() - rest.len() <= max_prefix_bytes).then_some(rest)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,11 +3,16 @@
 use std::fmt;
 
 use super::{
+    batch::length_prefix_bytes,
     error::WireError,
-    limits::{HEADER_BYTES, MAX_HEAD_BYTES, MAX_PAYLOAD_BYTES},
+    limits::{BATCH_BYTES, HEADER_BYTES, MAX_HEAD_BYTES, MAX_PAYLOAD_BYTES},
     version::VERSION,
 };
 use crate::codec::Codec;
+use crate::{
+    proto::encoded_limit_bytes,
+    size_limits::{MAX_METADATA_BYTES, SizeLimits},
+};
 
 const FLAG_ONEWAY: u8 = 0b0000_0001;
 
@@ -49,6 +54,20 @@ impl FrameType {
         match self {
             Self::StreamData => MAX_PAYLOAD_BYTES,
             _ => MAX_HEAD_BYTES,
+        }
+    }
+
+    /// Returns the same maximum for other limits.
+    #[cold]
+    fn max_payload_within(self, sizes: SizeLimits) -> usize {
+        match self {
+            Self::StreamData => {
+                let bytes = encoded_limit_bytes(sizes.message_bytes());
+                (bytes + length_prefix_bytes(bytes)).max(BATCH_BYTES)
+            }
+            Self::Ping | Self::Pong => MAX_HEAD_BYTES,
+            // The text of a status grows with its metadata.
+            _ => MAX_HEAD_BYTES + 2 * (sizes.metadata_bytes() - MAX_METADATA_BYTES),
         }
     }
 
@@ -102,7 +121,7 @@ impl Header {
     #[must_use]
     #[inline]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
-        debug_assert!(self.payload_bytes <= self.kind.max_payload_bytes());
+        debug_assert!(self.payload_bytes <= self.kind.max_payload_within(SizeLimits::HIGHEST));
         debug_assert_eq!(self.codec.is_some(), self.kind.has_codec());
         let length = u32::try_from(self.payload_bytes).unwrap_or(u32::MAX);
         let mut out = [0; HEADER_BYTES];
@@ -121,6 +140,14 @@ impl Header {
     /// The version, type, codec or a flag is unknown or not allowed for the type, or the payload exceeds the limit of the type.
     #[inline]
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Self, WireError> {
+        Self::decode_within(bytes, SizeLimits::new())
+    }
+
+    #[inline]
+    pub(crate) fn decode_within(
+        bytes: &[u8; HEADER_BYTES],
+        sizes: SizeLimits,
+    ) -> Result<Self, WireError> {
         if bytes[0] != VERSION {
             return Err(WireError::Version(bytes[0]));
         }
@@ -139,8 +166,10 @@ impl Header {
             return Err(WireError::Flags(bytes[3]));
         }
         let payload_bytes = u32::from_be_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]) as usize;
-        let limit_bytes = kind.max_payload_bytes();
-        if payload_bytes > limit_bytes {
+        if payload_bytes > MAX_HEAD_BYTES
+            && let limit_bytes = kind.max_payload_within(sizes)
+            && payload_bytes > limit_bytes
+        {
             return Err(WireError::TooLarge {
                 bytes: payload_bytes,
                 limit_bytes,

@@ -19,14 +19,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::{
-    entries::ENTRY_LIMITS,
+    entries::EntryLimits,
     error::WireError,
     fields::{Value, next, put_bytes, put_nested, put_varint, text},
-    limits::{
-        CUT_MARK, MAX_METADATA_BYTES, MAX_PATH_BYTES, MAX_STATUS_DETAILS_BYTES,
-        MAX_STATUS_MESSAGE_BYTES,
-    },
+    limits::{CUT_MARK, MAX_PATH_BYTES, MAX_STATUS_DETAILS_BYTES},
 };
+use crate::size_limits::SizeLimits;
 use crate::{
     code::Code,
     metadata::Metadata,
@@ -89,11 +87,16 @@ impl<'a> RequestHead<'a> {
     /// # Errors
     /// The head is malformed, the path or the metadata exceed their limits or contain invalid characters, or the priority is unknown.
     #[inline(always)]
-    pub fn decode(mut bytes: &'a [u8]) -> Result<Self, WireError> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
+        Self::decode_within(bytes, SizeLimits::new())
+    }
+
+    #[inline(always)]
+    pub(crate) fn decode_within(mut bytes: &'a [u8], sizes: SizeLimits) -> Result<Self, WireError> {
         // Separate variables stay in registers.
         let (mut method, mut timeout) = (MethodRef::Path(""), None);
         let (mut priority, mut metadata) = (Priority::default(), Metadata::new());
-        let mut limits = ENTRY_LIMITS;
+        let mut limits = EntryLimits::new(sizes);
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
                 (1, Value::Bytes(path)) => {
@@ -163,15 +166,20 @@ impl ResponseHead {
     /// The head is malformed, or the metadata exceeds its limits or contains invalid characters.
     #[inline]
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        Self::decode_within(bytes, SizeLimits::new())
+    }
+
+    #[inline]
+    pub(crate) fn decode_within(bytes: &[u8], sizes: SizeLimits) -> Result<Self, WireError> {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        Self::decode_fields(bytes)
+        Self::decode_fields(bytes, sizes)
     }
 
-    fn decode_fields(mut bytes: &[u8]) -> Result<Self, WireError> {
+    fn decode_fields(mut bytes: &[u8], sizes: SizeLimits) -> Result<Self, WireError> {
         let mut head = Self::default();
-        let (mut metadata, mut trailers) = (ENTRY_LIMITS, ENTRY_LIMITS);
+        let (mut metadata, mut trailers) = (EntryLimits::new(sizes), EntryLimits::new(sizes));
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
                 (1, Value::Bytes(entry)) => metadata.add(&mut head.metadata, entry, Self::WHAT)?,
@@ -195,29 +203,26 @@ impl StatusHead {
     /// A message above its limit is truncated. Metadata and details above their limits are left out. Both are logged. The source of the
     /// status is never sent.
     pub fn encode(status: &Status, out: &mut BytesMut) {
+        Self::encode_within(status, SizeLimits::new(), out);
+    }
+
+    pub(crate) fn encode_within(status: &Status, sizes: SizeLimits, out: &mut BytesMut) {
         put_varint(out, 1, u64::from(status.code().number()));
         let message = status.message();
-        if message.len() > MAX_STATUS_MESSAGE_BYTES {
+        if message.len() > sizes.status_message_bytes() {
             tracing::warn!(
                 code = %status.code(),
                 bytes = message.len(),
-                limit_bytes = MAX_STATUS_MESSAGE_BYTES,
+                limit_bytes = sizes.status_message_bytes(),
                 "the message of a status was cut: it exceeds MAX_STATUS_MESSAGE_BYTES; log long texts, or send them as details or as a message"
             );
-            let begin = cut(message, MAX_STATUS_MESSAGE_BYTES - CUT_MARK.len());
+            let begin = cut(message, sizes.status_message_bytes() - CUT_MARK.len());
             put_bytes(out, 2, [begin, CUT_MARK].concat().as_bytes());
         } else if !message.is_empty() {
             put_bytes(out, 2, message.as_bytes());
         }
-        if ENTRY_LIMITS.allow(status.metadata()) {
+        if sizes.allow_in_status(status.metadata(), status.code()) {
             put_metadata(out, 3, status.metadata());
-        } else {
-            tracing::warn!(
-                code = %status.code(),
-                bytes = status.metadata().size_bytes(),
-                limit_bytes = MAX_METADATA_BYTES,
-                "the metadata of a status was left out: it exceeds MAX_METADATA_BYTES; send less, or send it as a message"
-            );
         }
         let mut room_bytes = MAX_STATUS_DETAILS_BYTES;
         for (sent, detail) in status.details().iter().enumerate() {
@@ -255,17 +260,21 @@ impl StatusHead {
     ///
     /// # Errors
     /// The status is malformed, its metadata exceeds the limits, or its code is OK.
-    pub fn decode(mut bytes: &[u8]) -> Result<Status, WireError> {
+    pub fn decode(bytes: &[u8]) -> Result<Status, WireError> {
+        Self::decode_within(bytes, SizeLimits::new())
+    }
+
+    pub(crate) fn decode_within(mut bytes: &[u8], sizes: SizeLimits) -> Result<Status, WireError> {
         let (mut code, mut message, mut not_accepted) = (0, "", false);
         let mut metadata = Metadata::new();
         let (mut details, mut raw_details) = (Vec::new(), None);
         let mut room_bytes = MAX_STATUS_DETAILS_BYTES;
-        let mut limits = ENTRY_LIMITS;
+        let mut limits = EntryLimits::new(sizes);
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
                 (1, Value::Varint(number)) => code = number,
                 (2, Value::Bytes(value)) => {
-                    message = cut(text(value, Self::WHAT)?, MAX_STATUS_MESSAGE_BYTES);
+                    message = cut(text(value, Self::WHAT)?, sizes.status_message_bytes());
                 }
                 (3, Value::Bytes(entry)) => limits.add(&mut metadata, entry, Self::WHAT)?,
                 (4, Value::Bytes(detail)) => {
@@ -351,7 +360,7 @@ fn cut(text: &str, limit: usize) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::limits::{MAX_HEAD_BYTES, MAX_METADATA_BYTES};
+    use crate::wire::limits::{MAX_HEAD_BYTES, MAX_METADATA_BYTES, MAX_STATUS_MESSAGE_BYTES};
 
     fn metadata() -> Metadata {
         let mut metadata = Metadata::new();

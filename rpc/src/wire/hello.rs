@@ -1,7 +1,8 @@
 //! The hello, with which the two sides introduce themselves in the first Ping of a lane and its Pong.
 //!
 //! ```proto
-//! message Hello   { uint32 version = 1; uint32 priority = 2; uint32 max_calls = 3; repeated Service services = 4; bool draining = 5; }
+//! message Hello   { uint32 version = 1; uint32 priority = 2; uint32 max_calls = 3; repeated Service services = 4; bool draining = 5;
+//!                   uint32 max_metadata_bytes = 6; }
 //! message Service { string name = 1; bytes fingerprint = 2; }    // 16 bytes
 //! ```
 
@@ -13,6 +14,7 @@ use super::{
     limits::{MAX_HEAD_BYTES, MAX_HELLO_SERVICES, MAX_PATH_BYTES},
 };
 use crate::method::{Fingerprint, Priority};
+use crate::size_limits::SizeLimits;
 
 /// Properties of one side of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,6 +60,24 @@ impl Hello {
                 put_bytes(out, 2, &fingerprint.0);
             });
         }
+    }
+
+    /// Appends the field `max_metadata_bytes` to an encoded hello, unless it has its default.
+    pub(crate) fn put_limits(sizes: SizeLimits, out: &mut BytesMut) {
+        if sizes.metadata_bytes() > SizeLimits::new().metadata_bytes() {
+            put_varint(out, 6, sizes.metadata_bytes() as u64);
+        }
+    }
+
+    /// Returns the limit for metadata in an encoded hello.
+    pub(crate) fn limits(mut bytes: &[u8]) -> SizeLimits {
+        let mut sizes = SizeLimits::new();
+        while let Ok(Some(field)) = next(&mut bytes, Self::WHAT) {
+            if let (6, Value::Varint(max)) = field {
+                sizes = sizes.max_metadata_bytes(max.try_into().unwrap_or(usize::MAX));
+            }
+        }
+        sizes
     }
 
     /// Decodes a hello.

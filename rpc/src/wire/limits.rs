@@ -1,4 +1,4 @@
-//! Limits of the protocol. They are checked before memory is allocated.
+//! Default limits of the protocol. They are checked before memory is allocated.
 
 /// Size of the header of a frame.
 pub const HEADER_BYTES: usize = 24;
@@ -24,11 +24,7 @@ pub const BATCH_BYTES: usize = 64 * 1024;
 /// Maximum length of the path of a method: `/package.Service/Method`.
 pub const MAX_PATH_BYTES: usize = 1024;
 
-/// Maximum size of the metadata in each direction, as counted by [`Metadata::size_bytes`](crate::Metadata::size_bytes).
-///
-/// This is the limit that gRPC suggests, and it applies to all transports, so that a call that one transport carries can use any of them. Over
-/// gRPC, metadata of this size in base64 and the headers of the call stay below 16 KiB, above which other libraries refuse headers.
-pub const MAX_METADATA_BYTES: usize = 8 * 1024;
+pub use crate::size_limits::MAX_METADATA_BYTES;
 
 /// Maximum number of metadata entries in each direction.
 pub const MAX_METADATA_ENTRIES: usize = 128;

@@ -42,6 +42,7 @@ mod version;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use batch::only_message;
 pub use batch::{length_prefix_bytes, put_length, take_message};
 pub use entries::metadata_fits;
 pub use error::WireError;

@@ -11,6 +11,7 @@ mod errors;
 mod process;
 mod restart;
 mod settings;
+mod sizes;
 mod targets;
 mod telemetry;
 mod work;

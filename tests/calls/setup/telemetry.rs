@@ -126,6 +126,10 @@ macro_rules! check {
                     [" blixard_rpc", " setup.v1.Chain/Pass"]
                 );
             }
+            assert_eq!(
+                attribute("rpc.status_code"),
+                attribute("rpc.response.status_code")
+            );
             let more = [
                 "rpc.response.status_code",
                 "error.type",

@@ -202,7 +202,7 @@ impl Cluster<'_> {
         self.client.put("revoked", "1").await;
         self.caught_up().await;
         // SECURITY.md gives a follower this time to apply the roles in its log.
-        sleep(std::time::Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await;
         for (id, channel) in &removed.channels {
             let health = NodeHealthClient::new(channel.clone());
             loop {

@@ -234,7 +234,7 @@ async fn invalid_responses_have_a_status_code() {
         for number in 0..10 {
             let name: http::HeaderName = format!("x-{number}").parse().unwrap();
             head.headers_mut()
-                .insert(name, "y".repeat(10_000).parse().unwrap());
+                .insert(name, "y".repeat(20_000).parse().unwrap());
         }
         keep(respond.send_response(head, false).unwrap());
     };

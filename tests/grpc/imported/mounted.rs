@@ -23,6 +23,10 @@ struct User(String);
 
 #[iroh_service]
 trait Who {
+    async fn caller(&self, cx: &Context) -> Result<String> {
+        Ok(format!("{:?}", cx.http_caller().unwrap()))
+    }
+
     async fn name(&self, cx: &Context) -> Result<String> {
         Ok(cx.http_extension::<User>().unwrap().0.clone())
     }
@@ -135,5 +139,38 @@ async fn an_interceptor_of_tonic_passes_its_user() -> Result<()> {
     tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
     let client = WhoClient::connect(format!("http://{address}")).await?;
     assert_eq!(client.name(&Context::background()).await?, "ada");
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn handlers_see_address_authority_user_agent_and_credentials() -> Result<()> {
+    let server = || GrpcServer::new(Router::new().add(WhoServer::new(())));
+    let folder = blixard_harness::folder::Folder::new("caller");
+    let path = folder.path().join("socket");
+    let _unix = server().spawn(tokio::net::UnixListener::bind(&path)?);
+    let tcp = server().bind("127.0.0.1:0").await?.local_addr().unwrap();
+    for (target, socket) in [
+        (
+            format!("http://{tcp}"),
+            "address: Some(127.0.0.1:".to_owned(),
+        ),
+        (
+            format!("unix:{}", path.display()),
+            format!("pid: Some({})", std::process::id()),
+        ),
+    ] {
+        let connector = GrpcConnector::new()
+            .authority("shop.test:8")?
+            .user_agent("till/2")?;
+        let client = WhoClient::new(connector.dial(&target.parse()?).await?);
+        let seen = client.caller(&Context::background()).await?;
+        assert!(
+            [&socket, "shop.test:8", "till/2"]
+                .iter()
+                .all(|it| seen.contains(it)),
+            "{seen}"
+        );
+    }
     Ok(())
 }

@@ -224,10 +224,13 @@ async fn an_unknown_encoding_is_unimplemented_and_the_response_lists_the_known_o
         let request = request("Echo").header("grpc-encoding", encoding);
         request.body(()).unwrap()
     };
-    for encoding in ["deflate", "snappy", "", "GZIP", "gzip,zstd"] {
+    for encoding in ["br", "snappy", "", "GZIP", "gzip,zstd"] {
         let reply = raw.send(encoded(encoding), &[&flagged(1, &message)]).await;
         reply.check(UNIMPLEMENTED, "encoding");
-        assert_eq!(reply.head["grpc-accept-encoding"], "identity,zstd,gzip");
+        assert_eq!(
+            reply.head["grpc-accept-encoding"],
+            "identity,zstd,gzip,deflate"
+        );
     }
     raw.send(encoded("identity"), &[&framed(&message)])
         .await

@@ -21,6 +21,16 @@ use crate::support::{
 
 #[iroh_service(package = "raw.v1")]
 trait Faulty {
+    #[rpc(no_side_effects)]
+    async fn look(&self, text: String) -> Result<String> {
+        Ok(text)
+    }
+
+    #[rpc(idempotent)]
+    async fn reset(&self) -> Result<()> {
+        Ok(())
+    }
+
     async fn fail(&self, code: u32) -> Result<()> {
         Err(failure(code))
     }
@@ -279,7 +289,7 @@ async fn unexpected_streams_end_with_an_error() {
         ),
         ("Drip connect+json", frame(1, "{}"), "internal"),
         ("Drip connect+json", frame(2, "{}"), "internal"),
-        ("Sum connect+json", one[..6].to_vec(), "internal"),
+        ("Sum connect+json", one[..6].to_vec(), "invalid_argument"),
         (
             "Sum connect+json",
             [one.clone(), frame(0, "[]")].concat(),
@@ -341,4 +351,66 @@ async fn a_shutdown_ends_calls_with_unavailable() {
         stream.await.unwrap().frames()[1]["error"]["code"],
         "unavailable"
     );
+}
+
+#[tokio::test]
+async fn only_methods_without_side_effects_answer_get() {
+    let server = serve(router()).await;
+    for (query, status, part) in [
+        (
+            "Look?connect=v1&encoding=json&message=%7B%22text%22:%22a+%26%22%7D",
+            200,
+            "a &",
+        ),
+        (
+            "Look?encoding=proto&base64=1&message=CgQ_Pz8_&other",
+            200,
+            "????",
+        ),
+        (
+            "Look?encoding=proto&base64=1&message=CgJoaQ%3D%3D",
+            200,
+            "hi",
+        ),
+        ("Look?encoding=json&message=%7B", 400, "invalid_argument"),
+        ("Look?encoding=json", 400, "message"),
+        ("Look?encoding=proto&message=&connect=v2", 400, "connect=v1"),
+        ("Look?encoding=proto&message=&compression=br", 501, "gzip"),
+        ("Look?encoding=xml&message=", 415, "encoding"),
+        ("Reset?encoding=proto&message=", 405, "side effects"),
+        ("Other?encoding=proto&message=", 404, "unimplemented"),
+    ] {
+        let Reply(head, body) = send(&server, &format!("GET Faulty/{query} none"), b"").await;
+        assert!(
+            head.status == status && String::from_utf8_lossy(&body).contains(part),
+            "{query}: {head:?} {body:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn grpc_web_carries_json() {
+    let server = serve(router()).await;
+    for (method, request, response, code) in [
+        ("Look", r#"{"text":"a"}"#, Some(r#"{"value":"a"}"#), 0),
+        ("FailLate", r#"{"code":5}"#, Some(r#"{"value":1}"#), 5),
+        ("Look", "{", None, 3),
+        ("Other", "{}", None, 12),
+    ] {
+        let Reply(head, body) = send(
+            &server,
+            &format!("POST Faulty/{method} grpc-web+json"),
+            &frame(0, request),
+        )
+        .await;
+        assert_eq!(head.headers["content-type"], "application/grpc-web+json");
+        let trailers = body
+            .strip_prefix(&response.map(|it| frame(0, it)).unwrap_or_default()[..])
+            .unwrap();
+        assert!(
+            trailers[0] == 0x80
+                && trailers[5..].starts_with(format!("grpc-status:{code}\r\n").as_bytes()),
+            "{body:?}"
+        );
+    }
 }

@@ -175,3 +175,19 @@ fn hostile_messages_exhaust_neither_the_stack_nor_the_memory() {
         Code::Internal
     );
 }
+
+#[test]
+fn times_with_invalid_nanoseconds_have_no_json() {
+    for (name, seconds, nanos, is_valid) in [
+        ("Duration", 0, -1, true),
+        ("Duration", 1, -1, false),
+        ("Duration", -1, 1, false),
+        ("Timestamp", -1, 1, true),
+        ("Timestamp", 0, -1, false),
+        ("Timestamp", 0, 1_000_000_000, false),
+    ] {
+        let time = prost_types::Duration { seconds, nanos }.encode_to_vec();
+        let json = transcoder(&format!("google.protobuf.{name}")).to_json(time.into());
+        assert_eq!(json.is_ok(), is_valid, "{json:?}");
+    }
+}

@@ -124,7 +124,8 @@ impl Bench {
             )
         };
         let (mut schema, method) = timeout(limit, find).await.map_err(late)??;
-        let (mut values, mut requests) = (Input::of(&self.data).values(), Vec::new());
+        schema.sizes = self.session.target.sizes.of_client();
+        let (mut values, mut requests) = (Input::of(&self.data).values(schema.sizes), Vec::new());
         while let Some(request) = schema.next_request(&method, &mut values).await? {
             requests.push(request);
         }

@@ -106,8 +106,12 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
     let deprecated = method.deprecated().then(|| quote!(.with_deprecated()));
     let error = common::own_error(method)
         .map(|error| quote!(.with_error(__rpc::ErrorOf::<#error>::DETAIL)));
+    let no_side_effects = settings
+        .no_side_effects
+        .as_ref()
+        .map(|_| quote!(.with_no_side_effects::<#messages>()));
     let settings = with_settings(settings);
-    quote!(#(#cfgs)* __rpc::#shape::<#messages>(#path) #docs #argument #error #settings #deprecated)
+    quote!(#(#cfgs)* __rpc::#shape::<#messages>(#path) #docs #argument #error #no_side_effects #settings #deprecated)
 }
 
 fn with_settings(settings: &MethodSettings) -> TokenStream {

@@ -49,13 +49,13 @@ impl Batch {
     /// Fails if a length is malformed, exceeds the limit for messages, or exceeds the payload, and if several messages together exceed
     /// [`BATCH_BYTES`].
     pub(crate) fn received(mut payload: Bytes) -> Result<Self, WireError> {
-        let mut rest = &payload[..];
-        let Some(first) = wire::take_message(&mut rest)? else {
-            return Ok(Self::EMPTY);
-        };
-        if rest.is_empty() {
-            payload.advance(payload.len() - first.len());
+        if let Some(message) = wire::only_message(&payload) {
+            payload.advance(payload.len() - message.len());
             return Ok(Self::one(payload));
+        }
+        let mut rest = &payload[..];
+        if wire::take_message(&mut rest)?.is_none() {
+            return Ok(Self::EMPTY);
         }
         // All messages share one buffer, which is kept in memory as long as any of them is. The limit bounds what a single small message
         // can keep.

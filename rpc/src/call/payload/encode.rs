@@ -5,16 +5,14 @@ use std::cell::Cell;
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::codec::Codec;
+use crate::size_limits::{METADATA_ADVICE, SizeLimits, message_advice};
 use crate::{
     message::Message,
     metadata::Metadata,
-    method::{AnyCoding, MAX_MESSAGE_BYTES, MethodDescriptor},
+    method::{AnyCoding, MethodDescriptor},
     proto::encoded_limit_bytes,
     status::{Result, Status},
-    wire::{
-        limits::{MAX_METADATA_BYTES, MAX_METADATA_ENTRIES},
-        metadata_fits, put_length, set_length,
-    },
+    wire::{put_length, set_length},
 };
 
 /// Size of the buffer that each thread keeps for encoding small messages, in bytes.
@@ -283,12 +281,8 @@ fn check_long_message<M: Message>(
 #[cold]
 fn too_large(bytes: usize, limit_bytes: usize, path: &str) -> Status {
     Status::resource_exhausted(format!(
-        "{path}: a message of {bytes} bytes is over the limit of {limit_bytes} bytes: send it in parts, as a stream{}",
-        if limit_bytes < MAX_MESSAGE_BYTES {
-            ", or raise the limit on both sides (`max_message` of the method, `max_message_bytes` of a server or a client)"
-        } else {
-            ""
-        }
+        "{path}: a message of {bytes} bytes is over the limit of {limit_bytes} bytes: {}",
+        message_advice(limit_bytes)
     ))
 }
 
@@ -296,20 +290,34 @@ fn too_large(bytes: usize, limit_bytes: usize, path: &str) -> Status {
 ///
 /// # Errors
 /// Returns `RESOURCE_EXHAUSTED` if `metadata` exceeds the limits.
-pub(crate) fn check_metadata(metadata: &Metadata, path: &str, owner: &str) -> Result<()> {
-    if metadata_fits(metadata) {
+#[inline]
+pub(crate) fn check_metadata(
+    metadata: &Metadata,
+    sizes: SizeLimits,
+    path: &str,
+    owner: &str,
+) -> Result<()> {
+    if sizes.allow(metadata) {
         return Ok(());
     }
-    Err(Status::resource_exhausted(format!(
-        "{path}: {} entries of {owner} metadata with {} bytes are over the limits of {MAX_METADATA_ENTRIES} entries and {MAX_METADATA_BYTES} bytes",
+    Err(too_much(metadata, sizes, path, owner))
+}
+
+#[cold]
+fn too_much(metadata: &Metadata, sizes: SizeLimits, path: &str, owner: &str) -> Status {
+    let (max_entries, max_bytes) = (sizes.metadata_entries(), sizes.metadata_bytes());
+    Status::resource_exhausted(format!(
+        "{path}: {} entries of {owner} metadata with {} bytes are over the limits of {max_entries} \
+         entries and {max_bytes} bytes: {METADATA_ADVICE}",
         metadata.len(),
         metadata.size_bytes()
-    )))
+    ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::method::MAX_MESSAGE_BYTES;
     use crate::{call::Batch, code::Code};
 
     #[test]
@@ -358,7 +366,10 @@ mod tests {
              sides (`max_message` of the method, `max_message_bytes` of a server or a client)"
         );
         let status = check_content(MAX_MESSAGE_BYTES + 1, MAX_MESSAGE_BYTES, "/a/B").unwrap_err();
-        assert!(status.message().ends_with("as a stream"), "{status}");
+        assert!(
+            status.message().contains("raise `max_message_bytes`"),
+            "{status}"
+        );
         assert!(check_content(10, 10, "/a/B").is_ok());
         check_size(encoded_limit_bytes(10), 10, "/a/B").unwrap();
         check_size(encoded_limit_bytes(10) + 1, 10, "/a/B").unwrap_err();

@@ -50,7 +50,7 @@ pub(crate) struct Encoded<T: 'static, E> {
     /// returns to 1 when they are expensive.
     items_per_unit: usize,
     /// Whether to yield to other tasks before the next item.
-    yields: bool,
+    pub(crate) yields: bool,
 }
 
 impl<T: 'static, E: CallError> Encoded<T, E> {

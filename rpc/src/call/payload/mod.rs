@@ -17,7 +17,6 @@ pub use channel::Sender;
 pub(crate) use compression::Compression;
 #[cfg(feature = "grpc")]
 pub(crate) use compression::Wish;
-#[cfg(any(feature = "grpc", feature = "transcode"))]
 pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata};
 pub(crate) use encoded::Encoded;

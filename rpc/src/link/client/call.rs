@@ -29,12 +29,16 @@ use crate::{
     link::{
         io::Link,
         lane::{NotQueued, Outbox, Wake},
-        limits::{HEAD_ROOM_BYTES, check_size},
+        limits::HEAD_ROOM_BYTES,
         stream::{FrameReader, Side, put_frame, wire_status},
     },
     method::{ServiceDescriptor, Shape},
     status::{Result, Status},
     wire::{self, FrameType, RequestId, ResponseHead, WireError, limits::MAX_HEAD_BYTES},
+};
+use crate::{
+    call::{check_metadata, check_size},
+    size_limits::SizeLimits,
 };
 
 impl<L: Link> Dispatch for Connection<L> {
@@ -42,6 +46,7 @@ impl<L: Link> Dispatch for Connection<L> {
         let refused = request.executions.send();
         Call {
             connection: self,
+            sizes: request.sizes,
             request: Some(request),
             phase: Phase::Ready,
             permit: None,
@@ -86,6 +91,7 @@ impl<L: Link> Dispatch for Connection<L> {
 /// The futures of all other phases are boxed.
 struct Call<'a, L: Link> {
     connection: &'a Connection<L>,
+    sizes: SizeLimits,
     /// The request, until it is sent.
     request: Option<Request>,
     /// Declared before `permit`, so that the call is cancelled before another call can take its place.
@@ -141,13 +147,16 @@ impl<L: Link> Future for Call<'_, L> {
                     let permit = this.permit.take();
                     return Poll::Ready(match (answer, codec) {
                         (Answer::Postcard(payload), Codec::Postcard)
-                        | (Answer::Protobuf(payload), Codec::Protobuf) => decode_response(&payload)
-                            .map_err(|error| wire_status(Side::Client, &error)),
+                        | (Answer::Protobuf(payload), Codec::Protobuf) => {
+                            decode_response(&payload, this.sizes)
+                                .map_err(|error| wire_status(Side::Client, &error))
+                        }
                         (Answer::Postcard(_) | Answer::Protobuf(_), _) => {
                             Err(wire_status(Side::Client, &WireError::Malformed("codec")))
                         }
                         (Answer::Stream(large), _) => {
-                            let (reader, head) = *large;
+                            let (mut reader, head) = *large;
+                            reader.sizes = this.sizes;
                             let permit = permit.map(Permit::into_owned);
                             let connection = this.connection.clone();
                             stream::response(connection, reader, &head, codec, (cancel, permit))
@@ -179,7 +188,30 @@ impl<'a, L: Link> Call<'a, L> {
         if let Some(status) = state.refusal() {
             return Err(status);
         }
-        check_request(request)?;
+        if let Some(message) = request.body.as_one() {
+            check_size(
+                message.len(),
+                request.sizes.message_bytes(),
+                request.method.path(),
+            )
+            .map_err(Status::with_not_accepted)?;
+        }
+        if !wire::metadata_fits(&request.metadata) {
+            let check = |sizes| {
+                check_metadata(&request.metadata, sizes, request.method.path(), "request")
+                    .map_err(Status::with_not_accepted)
+            };
+            check(request.sizes)?;
+            // More metadata than the server has announced would close the connection.
+            let Some(of_server) = state.server_sizes.get() else {
+                self.phase = blocked(&request.recall, async {
+                    state.wait_for_sizes().await;
+                    Ok(None)
+                });
+                return Ok(());
+            };
+            check(*of_server)?;
+        }
         if request.codec == Codec::Postcard
             && let Some(method) = request.method.descriptor()
         {
@@ -373,25 +405,6 @@ async fn before<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -
     .await
 }
 
-/// Checks the limits of a request before any part of it is sent.
-#[inline]
-fn check_request(request: &Request) -> Result<()> {
-    if !wire::metadata_fits(&request.metadata) {
-        return Err(Status::resource_exhausted(format!(
-            "the call's metadata has {} bytes in {} entries, the limits are {} bytes and {} entries",
-            request.metadata.size_bytes(),
-            request.metadata.len(),
-            wire::limits::MAX_METADATA_BYTES,
-            wire::limits::MAX_METADATA_ENTRIES,
-        ))
-        .with_not_accepted());
-    }
-    match request.body.as_one() {
-        Some(message) => check_size(message),
-        None => Ok(()),
-    }
-}
-
 /// Returns whether a call can share a lane: the method is not known to stream, and the request fits into one frame.
 #[inline]
 fn fits_lane(request: &Request) -> bool {
@@ -409,9 +422,9 @@ fn fits_lane(request: &Request) -> bool {
 /// The caller does this rather than the lane's task. The caller has usually just freed its previous message, so that the allocator reuses
 /// that memory without a lock.
 #[inline(always)]
-fn decode_response(payload: &[u8]) -> Result<Response, WireError> {
+fn decode_response(payload: &[u8], sizes: SizeLimits) -> Result<Response, WireError> {
     let (head, message) = wire::split_call(payload)?;
-    let head = ResponseHead::decode(head)?;
+    let head = ResponseHead::decode_within(head, sizes)?;
     // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
     let body = Body::one_with(Bytes::copy_from_slice(message), head.trailers);
     Ok(Response {

@@ -117,6 +117,10 @@ impl<L: Link> Connection<L> {
         self.state().is_busy()
     }
 
+    pub(crate) fn max_calls(&self) -> usize {
+        self.state().places.limit()
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         self.state().is_silent.load(Ordering::Relaxed)
     }

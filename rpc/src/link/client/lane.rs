@@ -208,6 +208,7 @@ impl<L: Link> Frames for Responses<L> {
                 self.state.liveness.on_pong(header.id);
                 if !payload.is_empty() {
                     self.state.on_hello(Hello::decode(payload)?);
+                    self.state.on_sizes(Hello::limits(payload));
                 }
             }
             _ => return Err(WireError::Unexpected("frame type from a server on a lane").into()),

@@ -21,6 +21,7 @@ use super::{
     liveness::{Liveness, LivenessConfig},
     reserve::Reserve,
 };
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Method, Request},
     dispatch::Silent,
@@ -67,6 +68,8 @@ pub(super) struct State<L: Link> {
     pub(super) is_silent: AtomicBool,
     /// Services from the server's hello. Set once.
     services: OnceLock<RemoteServices>,
+    /// Limit for metadata from the server's first Pong.
+    pub(super) server_sizes: OnceLock<SizeLimits>,
     /// Becomes true when the hello has arrived or the connection is closed.
     on_hello: watch::Sender<bool>,
     /// Whether the server has announced that it is shutting down.
@@ -75,7 +78,7 @@ pub(super) struct State<L: Link> {
     closed: OnceLock<Status>,
     /// Status for pools, once the server was suspected. The connection itself still takes calls.
     suspected: OnceLock<Status>,
-    /// Notified when `closed`, `draining` or `suspected` changes.
+    /// Notified when `server_sizes`, `closed`, `draining` or `suspected` changes.
     on_end: Notify,
     /// Number of tasks that read responses.
     readers: watch::Sender<usize>,
@@ -100,6 +103,7 @@ impl<L: Link> State<L> {
             since: Instant::now(),
             is_silent: AtomicBool::new(false),
             services: OnceLock::new(),
+            server_sizes: OnceLock::new(),
             on_hello: watch::Sender::new(false),
             draining: AtomicBool::new(false),
             closed: OnceLock::new(),
@@ -226,6 +230,29 @@ impl<L: Link> State<L> {
                 self.link.peer()
             ))
             .with_not_accepted()),
+        }
+    }
+
+    pub(super) fn on_sizes(&self, sizes: SizeLimits) {
+        if self.server_sizes.set(sizes).is_ok() {
+            self.on_end.notify_waiters();
+        }
+    }
+
+    /// Waits until the limits of the server are known, or the connection is closed. A server without a
+    /// hello has the defaults.
+    pub(super) async fn wait_for_sizes(&self) {
+        let known = self.wait_until(|| {
+            self.server_sizes
+                .get()
+                .map(drop)
+                .or_else(|| self.closed.get().map(drop))
+        });
+        if while_heard(&self.link, HELLO_TIMEOUT, known)
+            .await
+            .is_none()
+        {
+            self.on_sizes(SizeLimits::new());
         }
     }
 

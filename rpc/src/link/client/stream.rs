@@ -10,7 +10,6 @@ use crate::{
     call::{Body, Codec, Request, Response, unless_recalled},
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
-        limits::check_size,
         stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority, wire_status},
     },
     metadata::Metadata,
@@ -42,7 +41,8 @@ pub(super) async fn call<L: Link>(
     writer.put(FrameType::Request, Some(request.codec), false, |out| {
         state.put_request_head(&request, out);
     });
-    let (reader, codec) = (FrameReader::new(recv, state.budget.clone()), request.codec);
+    let (mut reader, codec) = (FrameReader::new(recv, state.budget.clone()), request.codec);
+    (writer.sizes, reader.sizes) = (request.sizes, request.sizes);
     let body = mem::replace(&mut request.body, Body::empty());
     if request.is_oneway() {
         // The caller writes the request, so that large requests do not pile up.
@@ -70,7 +70,7 @@ async fn answer<L: Link>(
             FrameType::Response if header.codec == Some(codec) => head,
             FrameType::Error => {
                 let wire = |error| wire_status(Side::Client, &error);
-                return Err(StatusHead::decode(&head).unwrap_or_else(wire));
+                return Err(StatusHead::decode_within(&head, reader.sizes).unwrap_or_else(wire));
             }
             _ => {
                 reader.stop(StreamCode::Protocol);
@@ -94,7 +94,8 @@ pub(super) fn response<L: Link>(
     codec: Codec,
     guards: impl Send + 'static,
 ) -> Result<Response> {
-    let head = ResponseHead::decode(head).map_err(|error| wire_status(Side::Client, &error))?;
+    let head = ResponseHead::decode_within(head, reader.sizes)
+        .map_err(|error| wire_status(Side::Client, &error))?;
     Ok(Response {
         metadata: head.metadata,
         body: Body::stream(RecvBody::new(
@@ -137,9 +138,7 @@ async fn write_request<S: SendHalf>(
     writer: &mut CallWriter<S>,
     body: Body,
 ) -> Result<(), WriteError> {
-    if let Some(message) = body.as_one() {
-        check_size(message).map_err(WriteError::Status)?;
-    } else {
+    if body.as_one().is_none() {
         // Send the head immediately, so that the server can begin the call before the first message is available.
         writer.flush().await?;
     }

@@ -1,5 +1,6 @@
 //! Serves a lane. Each handler is polled once immediately, and becomes a task only if it has to wait.
 
+use std::pin::Pin;
 use std::{
     pin::pin,
     sync::Arc,
@@ -14,6 +15,7 @@ use super::{
     state::{ActiveCall, State, deadline},
     stream::{sleep_past, write_response},
 };
+use crate::call::BodyStream;
 use crate::{
     call::{Body, Codec, Response},
     dispatch::Dispatch,
@@ -34,6 +36,7 @@ use crate::{
         limits::MAX_HEAD_BYTES,
     },
 };
+use crate::{size_limits::SizeLimits, wire::Hello};
 
 /// Maximum time after the end of a lane until the client has acknowledged all responses.
 const ACK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +45,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn serve<L: Link, D: Dispatch>(
     state: Arc<State<L, D>>,
     send: L::Send,
-    reader: FrameReader<L::Recv>,
+    mut reader: FrameReader<L::Recv>,
     ping: RequestId,
     priority: Priority,
 ) {
@@ -52,7 +55,13 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     if let Err(error) = state.add_lane(&outbox) {
         return state.break_protocol(&error);
     }
-    outbox.put(Wake::Now, |out| put_pong(out, ping, Some(&state.hello())));
+    reader.sizes = SizeLimits::new();
+    outbox.put(Wake::Now, |out| {
+        put_frame(out, FrameType::Pong, None, false, ping, |out| {
+            state.hello().encode(out);
+            Hello::put_limits(state.sizes, out);
+        })
+    });
     let requests = Requests {
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
@@ -178,7 +187,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         let id = header.id;
         let calls = self.state.calls.check_id(id)?;
         let (head, message) = wire::split_call(payload)?;
-        let head = RequestHead::decode(head)?;
+        let head = RequestHead::decode_within(head, self.state.sizes)?;
         let place = match self.state.admit(calls, &head) {
             Ok(place) => place,
             Err(status) => {
@@ -200,7 +209,8 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             Started::Waits(call) => call,
             Started::Done(result) => {
                 if !header.oneway
-                    && let Some(large) = put_result(&mut self.responses, id, codec, result)
+                    && let Some(large) =
+                        put_result(&mut self.responses, id, codec, self.state.sizes, result)
                 {
                     let active = self.state.begin(id, place)?;
                     let (state, outbox) = (Arc::clone(&self.state), Arc::clone(&self.outbox));
@@ -235,7 +245,9 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             } else {
                 Wake::Now
             };
-            outbox.put(wake, |out| large = put_result(out, id, codec, result));
+            outbox.put(wake, |out| {
+                large = put_result(out, id, codec, state.sizes, result)
+            });
             match large {
                 None => drop(active),
                 // Boxed, because most responses fit into a frame.
@@ -266,10 +278,14 @@ fn put_result(
     out: &mut BytesMut,
     id: RequestId,
     codec: Codec,
+    sizes: SizeLimits,
     result: Result<Response>,
 ) -> Option<Response> {
     let mut response = match result {
         Ok(response) => response,
+        Err(status) if exceeds_lane(&status, sizes) => {
+            return Some(Response::new(Body::stream(Failed(Some(status)))));
+        }
         Err(status) => {
             put_status(out, id, &status);
             return None;
@@ -280,7 +296,7 @@ fn put_result(
         response.body = response.body.with_trailers(trailers);
         return Some(response);
     };
-    if !wire::metadata_fits(&trailers) {
+    if !sizes.of_responses().allow(&trailers) {
         put_status(out, id, &too_many_trailers());
         return None;
     }
@@ -294,6 +310,22 @@ fn put_result(
     let head = |out: &mut BytesMut| ResponseHead::encode(&response.metadata, &trailers, out);
     put_response(out, id, codec, head, message);
     None
+}
+
+/// Returns whether a status needs the raised limits, which only the stream of a call has.
+fn exceeds_lane(status: &Status, sizes: SizeLimits) -> bool {
+    let lane = SizeLimits::new();
+    sizes.metadata_bytes() > lane.metadata_bytes()
+        && (!lane.allow(status.metadata()) || status.message().len() > lane.status_message_bytes())
+}
+
+/// Body that consists of a status.
+struct Failed(Option<Status>);
+
+impl BodyStream for Failed {
+    fn poll_message(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        Poll::Ready(self.0.take().map(Err))
+    }
 }
 
 const fn fits_frame(metadata_bytes: usize, message: &[u8]) -> bool {
@@ -360,6 +392,7 @@ async fn send_large<L: Link, D: Dispatch>(
         Ok((Ok(mut send), _charge)) => {
             set_priority(&mut send, priority);
             let mut writer = CallWriter::new(send, active.id(), codec, state.budget.clone());
+            writer.sizes = state.sizes;
             // Resolves when the client cancels the call, or when it has acknowledged the complete response.
             let mut stopped = pin!(writer.stopped());
             tokio::select! {

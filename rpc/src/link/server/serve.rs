@@ -214,6 +214,7 @@ async fn serve_stream<L: Link, D: Dispatch>(
     recv: L::Recv,
 ) {
     let mut reader = FrameReader::new(recv, state.budget.clone());
+    reader.sizes = state.sizes;
     let first = silence::while_heard(&state.link, state.limits.first_frame, reader.frame()).await;
     let error = match first {
         Some(Ok(Some((header, payload)))) => match header.kind {

@@ -8,6 +8,7 @@ use std::sync::{
 use tokio::time::Instant;
 
 use super::calls::{CallCount, Calls, Limits, Place};
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Body, Codec, Executions, Extensions, Method, Request, Wait},
     dispatch::Dispatch,
@@ -45,6 +46,7 @@ pub(super) struct State<L: Link, D> {
     pub(super) link: L,
     pub(super) dispatch: Arc<D>,
     pub(super) limits: Limits,
+    pub(super) sizes: SizeLimits,
     pub(super) budget: Budget,
     pub(super) calls: Calls,
     services: Services,
@@ -70,6 +72,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
                 move |streams| link.make_room(streams.min(MAX_UNREAD_STREAMS))
             }),
             link,
+            sizes: dispatch.size_limits(),
             dispatch,
             limits,
             calls: Calls::new(limits, peer_calls),
@@ -124,6 +127,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             has_own_deadline: false,
             is_nested: false,
             wait: Wait::No,
+            sizes: self.sizes,
             compression: None,
             extensions: Extensions::new(),
             executions: Executions::UNWATCHED,

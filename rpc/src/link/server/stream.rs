@@ -17,7 +17,7 @@ use crate::{
     method::MethodDescriptor,
     server::{HandlerFuture, too_many_trailers},
     status::Status,
-    wire::{self, FrameType, Header, RequestHead, ResponseHead, WireError},
+    wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
 };
 
 /// Serves the call whose Request frame was read from the stream.
@@ -31,7 +31,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let Some(codec) = header.codec else {
         return;
     };
-    let active = match RequestHead::decode(&head) {
+    let active = match RequestHead::decode_within(&head, state.sizes) {
         Ok(_) if header.id.0 == [0; 16] => Err(WireError::RequestId),
         Ok(head) => {
             // Checked first, so that the call itself does not count.
@@ -55,6 +55,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let stopped = send.stopped();
     tokio::pin!(stopped);
     let mut writer = CallWriter::new(send, header.id, codec, state.budget.clone());
+    writer.sizes = state.sizes;
     let _active = match active {
         Ok(active) => active,
         Err(status) => {
@@ -130,7 +131,7 @@ pub(super) async fn write_response<S: SendHalf>(
         return false;
     }
     match writer.write_body(body).await {
-        Ok(trailers) if wire::metadata_fits(&trailers) => writer.put_end(&trailers),
+        Ok(trailers) if writer.sizes.of_responses().allow(&trailers) => writer.put_end(&trailers),
         Ok(_) => writer.put_status(&too_many_trailers()),
         // A call with a response was accepted.
         Err(WriteError::Status(status)) => writer.put_status(&status.with_accepted()),

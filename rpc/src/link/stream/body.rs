@@ -13,6 +13,7 @@ use super::{
     reader::{FrameReader, ReadError},
     requeue::Requeue,
 };
+use crate::size_limits::{METADATA_ADVICE, SizeLimits, message_advice};
 use crate::{
     call::{Batch, BodyStream, Codec},
     link::io::{Broken, RecvHalf, StreamCode},
@@ -114,13 +115,14 @@ impl<R: RecvHalf> RecvBody<R> {
             }
             FrameType::StreamData => Err(wire_status(self.side, &WireError::Malformed("codec"))),
             FrameType::StreamEnd => {
-                let head =
-                    ResponseHead::decode(&payload).map_err(|e| wire_status(self.side, &e))?;
+                let head = ResponseHead::decode_within(&payload, self.reader.sizes)
+                    .map_err(|e| wire_status(self.side, &e))?;
                 self.trailers = head.trailers;
                 Ok(None)
             }
             FrameType::Error if self.side == Side::Client => {
-                Err(StatusHead::decode(&payload).unwrap_or_else(|e| wire_status(self.side, &e)))
+                Err(StatusHead::decode_within(&payload, self.reader.sizes)
+                    .unwrap_or_else(|e| wire_status(self.side, &e)))
             }
             _ => Err(wire_status(
                 self.side,
@@ -181,7 +183,15 @@ pub(crate) fn wire_status(side: Side, error: &WireError) -> Status {
         Side::Server => "the client",
     };
     match error {
-        WireError::TooLarge { .. } => Status::resource_exhausted(format!("{peer} sent a {error}")),
+        WireError::TooLarge { limit_bytes, .. } => {
+            let is_head = *limit_bytes <= SizeLimits::HIGHEST.metadata_bytes();
+            let advice = if is_head {
+                METADATA_ADVICE
+            } else {
+                message_advice(*limit_bytes)
+            };
+            Status::resource_exhausted(format!("{peer} sent a {error}: {advice}"))
+        }
         WireError::Truncated if side == Side::Server => {
             Status::cancelled("the client ended its messages without saying so")
         }

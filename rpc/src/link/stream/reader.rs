@@ -12,6 +12,7 @@ use std::{
 use bytes::{Buf, Bytes};
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::size_limits::SizeLimits;
 use crate::{
     dispatch::BoxFuture,
     link::{
@@ -49,6 +50,8 @@ pub(crate) struct FrameReader<R> {
     charge: Option<Charge>,
     /// Whether the peer has ended the stream.
     ended: bool,
+    /// Limits of the call. Lanes keep the defaults.
+    pub(crate) sizes: SizeLimits,
 }
 
 #[derive(Default)]
@@ -98,6 +101,7 @@ impl<R: RecvHalf> FrameReader<R> {
             permit: None,
             charge: None,
             ended: false,
+            sizes: SizeLimits::new(),
         }
     }
 
@@ -216,6 +220,7 @@ impl<R: RecvHalf> FrameReader<R> {
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
         if let Some((header, payload)) = &self.payload
             && header.payload_bytes > UNCOUNTED_BYTES
+            && header.kind == FrameType::StreamData
         {
             if self.permit.is_none() {
                 let bytes = header.payload_bytes;
@@ -261,7 +266,7 @@ impl<R: RecvHalf> FrameReader<R> {
             *filled += count;
             if *filled == HEADER_BYTES {
                 *filled = 0;
-                return Header::decode(bytes).map(Some);
+                return Header::decode_within(bytes, self.sizes).map(Some);
             }
         }
         Ok(None)

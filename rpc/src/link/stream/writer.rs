@@ -6,12 +6,13 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::requeue::Requeue;
+use crate::{call::check_size, size_limits::SizeLimits};
 use crate::{
     call::{Batch, Body, Codec},
     link::{
         budget::{Budget, SHORT_TURN_BYTES},
         io::{Broken, SendHalf, StreamCode},
-        limits::{UNCOUNTED_BYTES, check_size},
+        limits::UNCOUNTED_BYTES,
     },
     metadata::Metadata,
     method::Priority,
@@ -46,6 +47,7 @@ pub(crate) struct CallWriter<S: SendHalf> {
     /// Set when the server had no room for the unread response.
     exceeded: Option<Exceeded>,
     finished: bool,
+    pub(crate) sizes: SizeLimits,
 }
 
 /// Reason why one direction of a call could not be written completely.
@@ -78,6 +80,7 @@ impl<S: SendHalf> CallWriter<S> {
             has_written: false,
             exceeded: None,
             finished: false,
+            sizes: SizeLimits::new(),
         }
     }
 
@@ -94,8 +97,8 @@ impl<S: SendHalf> CallWriter<S> {
 
     /// Queues one message in its own StreamData frame. A large message waits for the budget first.
     async fn put_message(&mut self, message: Bytes) -> Result<(), WriteError> {
-        // The call is under way at this point.
-        check_size(&message).map_err(|status| WriteError::Status(status.with_accepted()))?;
+        check_size(message.len(), self.sizes.message_bytes(), "the call")
+            .map_err(WriteError::Status)?;
         let prefix = wire::length_prefix_bytes(message.len());
         let bytes = prefix + message.len();
         if bytes > UNCOUNTED_BYTES {
@@ -290,8 +293,9 @@ impl<S: SendHalf> CallWriter<S> {
 
     /// Queues the Error frame, which ends the call with `status`.
     pub(crate) fn put_status(&mut self, status: &Status) {
+        let sizes = self.sizes;
         self.put(FrameType::Error, None, false, |out| {
-            StatusHead::encode(status, out)
+            StatusHead::encode_within(status, sizes, out)
         });
     }
 

@@ -73,6 +73,17 @@ pub struct MethodInfo {
 }
 
 impl MethodInfo {
+    /// Returns the level of a method that is idempotent.
+    fn idempotency(&self) -> IdempotencyLevel {
+        let mut schema = Schema::default();
+        (self.request)(&mut schema);
+        if schema.has_no_side_effects {
+            IdempotencyLevel::NoSideEffects
+        } else {
+            IdempotencyLevel::Idempotent
+        }
+    }
+
     /// Describes the request and response types, and returns their full names.
     pub(super) fn describe(&self, service: &str, schema: &mut Schema) -> (String, String) {
         let mut describe = |what: &str, many, describe: Describe, field| {
@@ -220,9 +231,7 @@ impl File<'_> {
                     output_type: Some(self.reference(response)),
                     options: (method.idempotent || method.deprecated).then(|| MethodOptions {
                         deprecated: method.deprecated.then_some(true),
-                        idempotency_level: method
-                            .idempotent
-                            .then(|| IdempotencyLevel::Idempotent.into()),
+                        idempotency_level: method.idempotent.then(|| method.idempotency().into()),
                         ..MethodOptions::default()
                     }),
                     client_streaming: method.client_streaming.then_some(true),

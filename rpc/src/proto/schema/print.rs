@@ -91,8 +91,8 @@ impl Printer<'_> {
             );
             let options = method.options.as_ref();
             let deprecated = options.is_some_and(|it| it.deprecated());
-            let idempotent =
-                options.is_some_and(|it| it.idempotency_level() == IdempotencyLevel::Idempotent);
+            let level = options.map(|it| it.idempotency_level()).unwrap_or_default();
+            let idempotent = level != IdempotencyLevel::IdempotencyUnknown;
             if !deprecated && !idempotent {
                 self.line(&format!("{head};"));
                 continue;
@@ -102,7 +102,10 @@ impl Printer<'_> {
                 self.line(DEPRECATED);
             }
             if idempotent {
-                self.line("option idempotency_level = IDEMPOTENT;");
+                self.line(&format!(
+                    "option idempotency_level = {};",
+                    level.as_str_name()
+                ));
             }
             self.close(false);
         }

@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use super::section::{ADDRESS, FILE, Section};
+use crate::size_limits::SizeLimits;
 
 /// Settings of the gRPC server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +132,7 @@ fn limits(mut section: Section<'_>) -> GrpcLimits {
         max_calls_per_connection: section
             .count("max_calls_per_connection", MANY)
             .and_then(|count| count.try_into().ok()),
-        max_message_bytes: section.count("max_message_bytes", crate::method::MAX_MESSAGE_BYTES),
+        max_message_bytes: section.count("max_message_bytes", SizeLimits::HIGHEST.message_bytes()),
         max_inbound_bytes: section.count("max_inbound_bytes", u32::MAX as usize),
         keep_alive: section.duration("keep_alive"),
         keep_alive_timeout: section.duration("keep_alive_timeout"),

@@ -6,6 +6,7 @@ mod key;
 #[cfg(feature = "iroh")]
 mod network;
 mod section;
+mod server;
 mod settings;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod start;
@@ -16,4 +17,5 @@ mod tests;
 
 pub use error::ConfigError;
 pub use grpc::{Compression, GrpcLimits, GrpcSettings, TlsSettings, WebOrigins};
+pub use server::ServerConfig;
 pub use settings::{IrohSettings, Relays, RunnerConfig};

@@ -14,8 +14,6 @@ use super::{
     tree::{self, Tree},
 };
 use crate::runner::{Carry, DualConfig, MigrationStrategy, Mode, Prefer, Transport};
-#[cfg(feature = "iroh")]
-use crate::transport::iroh::{NetworkConfig, Reach};
 
 /// Configuration of a [`ServiceRunner`](crate::runner::ServiceRunner) and a [`DualChannel`](crate::runner::DualChannel), read from a TOML
 /// file and from environment variables.
@@ -26,6 +24,8 @@ use crate::transport::iroh::{NetworkConfig, Reach};
 /// ```toml
 #[doc = include_str!("../../../docs/runner.toml")]
 /// ```
+///
+/// [`ServerConfig`](super::ServerConfig) also reads the limits for sizes, and the settings of relays.
 ///
 /// Environment variables override the file. The name of a variable consists of a prefix that the program chooses, and of the key in
 /// capitals with two underscores for each dot. For example, `DEMO_GRPC__LISTEN` sets `grpc.listen`. The full name of a service keeps its
@@ -88,47 +88,15 @@ impl RunnerConfig {
         prefix: &str,
         own: &[&str],
     ) -> Result<Self, ConfigError> {
-        Self::load_with(file, prefix, own, relays)
+        Self::load_with(file, prefix, own, basic)
     }
 
-    /// Reads a file like [`load_beside`](Self::load_beside), with these further keys. Create the
-    /// endpoint with [`IrohSettings::builder_with`], and serve it with [`runner_on`](Self::runner_on).
-    ///
-    /// ```toml
-    /// [iroh]
-    /// relays = ["https://relay.example.org"]  # or "n0" or "none"
-    /// relay_ca_file = "relay-ca.pem"          # authorities of the relays, in addition to those of the system
-    /// relay_token_file = "relay-token"
-    /// congestion = "auto"                     # or "cubic", "bbr" or "bbr3"
-    /// ping_interval = "1s"
-    /// max_silence = "75s"                     # time after which the connection to a silent peer is closed
-    /// ```
-    ///
-    /// # Errors
-    /// Returns the same errors as [`load`](Self::load), also for files that cannot be used.
-    #[cfg(feature = "iroh")]
-    pub fn load_with_network(
+    /// `more` reads the section `iroh`, and the sections for which this type has no field.
+    pub(super) fn load_with(
         file: Option<&Path>,
         prefix: &str,
         own: &[&str],
-    ) -> Result<(Self, NetworkConfig), ConfigError> {
-        let mut network = NetworkConfig::new();
-        let config = Self::load_with(file, prefix, own, |section| {
-            network = super::network::network(section);
-            match network.reach {
-                Some(Reach::Internet) => Relays::N0,
-                _ => Relays::None,
-            }
-        })?;
-        Ok((config, network))
-    }
-
-    /// `relays` takes the keys of the section `iroh` that say how peers are reached.
-    fn load_with(
-        file: Option<&Path>,
-        prefix: &str,
-        own: &[&str],
-        relays: impl FnOnce(&mut Section<'_>) -> Relays,
+        more: impl FnOnce(&mut Section<'_>) -> IrohSettings,
     ) -> Result<Self, ConfigError> {
         let mut tree = match file {
             Some(path) => {
@@ -146,7 +114,7 @@ impl RunnerConfig {
             let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
             (text(name), text(value))
         });
-        Self::of(tree, prefix, variables, relays)
+        Self::of(tree, prefix, variables, more)
     }
 
     /// Parses a TOML document, and applies those of the given variables that have the prefix.
@@ -158,18 +126,18 @@ impl RunnerConfig {
         prefix: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        Self::of(tree::read(source, "line")?, prefix, variables, relays)
+        Self::of(tree::read(source, "line")?, prefix, variables, basic)
     }
 
     fn of(
         mut tree: Tree,
         prefix: &str,
         variables: impl IntoIterator<Item = (String, String)>,
-        relays: impl FnOnce(&mut Section<'_>) -> Relays,
+        more: impl FnOnce(&mut Section<'_>) -> IrohSettings,
     ) -> Result<Self, ConfigError> {
         tree::overlay(&mut tree, prefix, variables)?;
         let mistakes = Mistakes::default();
-        let config = read(tree, &mistakes, relays);
+        let config = read(tree, &mistakes, more);
         mistakes.none()?;
         Ok(config)
     }
@@ -185,7 +153,7 @@ const MODES: [(&str, Mode); 3] = [
 fn read(
     tree: Tree,
     mistakes: &Mistakes,
-    relays: impl FnOnce(&mut Section<'_>) -> Relays,
+    more: impl FnOnce(&mut Section<'_>) -> IrohSettings,
 ) -> RunnerConfig {
     let mut root = Section::new(tree, mistakes);
     let mode = if root.has("mode") {
@@ -198,7 +166,7 @@ fn read(
     let shutdown_grace = root
         .duration("shutdown_grace")
         .unwrap_or(Duration::from_secs(10));
-    let iroh = iroh(root.section("iroh"), relays);
+    let iroh = more(&mut root);
     // If the mode is invalid, it is not known whether gRPC is served. Missing gRPC settings are not reported then.
     let is_served = mode.is_some_and(|mode| mode.serves(Transport::Grpc));
     let grpc = grpc(root.section("grpc"), is_served);
@@ -216,7 +184,10 @@ fn read(
     }
 }
 
-fn iroh(mut section: Section<'_>, relays: impl FnOnce(&mut Section<'_>) -> Relays) -> IrohSettings {
+pub(super) fn iroh(
+    mut section: Section<'_>,
+    relays: impl FnOnce(&mut Section<'_>) -> Relays,
+) -> IrohSettings {
     let settings = IrohSettings {
         bind: section.parsed("bind", ADDRESS),
         secret_key_file: section.parsed("secret_key_file", FILE),
@@ -226,7 +197,11 @@ fn iroh(mut section: Section<'_>, relays: impl FnOnce(&mut Section<'_>) -> Relay
     settings
 }
 
-fn relays(section: &mut Section<'_>) -> Relays {
+fn basic(root: &mut Section<'_>) -> IrohSettings {
+    iroh(root.section("iroh"), relays)
+}
+
+pub(super) fn relays(section: &mut Section<'_>) -> Relays {
     let relays = section.one_of("relays", &[("n0", Relays::N0), ("none", Relays::None)]);
     relays.unwrap_or_default()
 }

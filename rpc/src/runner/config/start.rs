@@ -10,6 +10,7 @@ use super::settings::{IrohSettings, Relays};
 use super::{error::ConfigError, settings::RunnerConfig};
 #[cfg(any(feature = "iroh", feature = "grpc-tls"))]
 use crate::key_file;
+use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConfig, GrpcServer, KeepAlive, bind};
 #[cfg(feature = "iroh")]
@@ -21,6 +22,23 @@ use crate::{
     server::Router,
 };
 
+impl super::server::ServerConfig {
+    /// Creates a runner for `router`, and binds its addresses. Limits in the file replace those of the router.
+    ///
+    /// # Errors
+    /// Returns the errors of [`RunnerConfig::runner`].
+    pub async fn runner(&self, mut router: Router) -> Result<ServiceRunner, ConfigError> {
+        if self.limits != SizeLimits::new() {
+            router = router.limits(self.limits);
+        }
+        let config = &self.runner;
+        let runner = config.checked(router)?;
+        #[cfg(feature = "iroh")]
+        let runner = config.with_iroh(runner, self.network.clone()).await?;
+        config.with_grpc(runner).await
+    }
+}
+
 impl RunnerConfig {
     /// Creates a runner for `router`, and binds its addresses. Call [`ServiceRunner::start`] to serve.
     ///
@@ -30,15 +48,21 @@ impl RunnerConfig {
     pub async fn runner(&self, router: Router) -> Result<ServiceRunner, ConfigError> {
         let runner = self.checked(router)?;
         #[cfg(feature = "iroh")]
-        let runner = if self.mode.serves(Transport::Iroh) {
-            let network = self.iroh.network();
-            runner.iroh(self.iroh.bind().await?, |router| {
-                IrohServer::new(router).network(network)
-            })
-        } else {
-            runner
-        };
+        let runner = self.with_iroh(runner, self.iroh.network()).await?;
         self.with_grpc(runner).await
+    }
+
+    #[cfg(feature = "iroh")]
+    async fn with_iroh(
+        &self,
+        runner: ServiceRunner,
+        network: NetworkConfig,
+    ) -> Result<ServiceRunner, ConfigError> {
+        if !self.mode.serves(Transport::Iroh) {
+            return Ok(runner);
+        }
+        let endpoint = self.iroh.bind_with(&network).await?;
+        Ok(runner.iroh(endpoint, |router| IrohServer::new(router).network(network)))
     }
 
     /// Creates a runner that serves on an existing iroh endpoint, for example because the process also dials with this endpoint. Create the
@@ -92,7 +116,11 @@ impl IrohSettings {
     /// # Errors
     /// Fails if the key cannot be read, or if the address cannot be bound.
     pub async fn bind(&self) -> Result<Endpoint, ConfigError> {
-        let bound = self.builder()?.bind().await;
+        self.bind_with(&self.network()).await
+    }
+
+    async fn bind_with(&self, network: &NetworkConfig) -> Result<Endpoint, ConfigError> {
+        let bound = self.builder_with(network)?.bind().await;
         bound.map_err(|error| self.cannot_be_bound(&explain_bind(&error, self.bind)))
     }
 

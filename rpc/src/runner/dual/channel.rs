@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 
 use super::{config::DualConfig, counts::DualStats, failover::Failover, state::ChannelState};
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Delivery, Request, Response, send},
     connectivity,
@@ -136,6 +137,10 @@ impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
         } else {
             self.send(request).right_future()
         }
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.iroh().size_limits().max(self.grpc().size_limits())
     }
 
     fn channel_state(&self) -> connectivity::ChannelState {

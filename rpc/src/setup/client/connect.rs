@@ -10,6 +10,7 @@ use super::{
     group::Group,
     settings::{Address, Settings, split, trimmed},
 };
+use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
@@ -151,6 +152,12 @@ impl<T> Connecting<T> {
         self
     }
 
+    /// Sets the limits for messages and metadata. Offered services have the limits of their router.
+    pub fn limits(mut self, sizes: SizeLimits) -> Self {
+        self.settings.sizes = sizes;
+        self
+    }
+
     /// Sets the limits, the retries and the back-off of the channel.
     pub fn pool(mut self, config: PoolConfig) -> Self {
         self.settings.pool = Some(config);
@@ -261,7 +268,7 @@ impl Settings {
     fn connect(self) -> BoxFuture<'static, Result<Channel>> {
         Box::pin(async move {
             match &self.targets[..] {
-                [target] => self.channel(target).await,
+                [target] => Ok(self.channel(target).await?.limits(self.sizes)),
                 _ => Ok(Group::open(self).await?.channel()),
             }
         })

@@ -74,7 +74,7 @@ impl Group {
     /// Closing the channel closes the group.
     #[must_use]
     pub fn channel(&self) -> Channel {
-        Channel::new(self.pooled.clone())
+        Channel::new(self.pooled.clone()).limits(self.members.settings.sizes)
     }
 
     /// Replaces the members. Calls in flight complete, and members that stay keep their connections.
@@ -95,7 +95,12 @@ impl Group {
     pub fn members(&self) -> Vec<(String, Channel)> {
         let members = self.pooled.members();
         members
-            .map(|it| (format!("{:?}", it.peer()), Channel::new(it)))
+            .map(|it| {
+                (
+                    format!("{:?}", it.peer()),
+                    Channel::new(it).limits(self.members.settings.sizes),
+                )
+            })
             .collect()
     }
 

@@ -87,6 +87,16 @@ impl Connect for std::sync::Arc<Members> {
         Some(Box::pin(ready(Ok(Vec::new()))))
     }
 
+    fn max_calls(member: &Member) -> usize {
+        match member {
+            #[cfg(feature = "iroh")]
+            Member::Iroh(connection) => IrohConnector::max_calls(connection),
+            #[cfg(feature = "grpc")]
+            Member::Grpc(connection) => GrpcConnector::max_calls(connection),
+            Member::Memory(_) => usize::MAX,
+        }
+    }
+
     fn stays_connected(&self) -> bool {
         self.settings.has_offer()
     }

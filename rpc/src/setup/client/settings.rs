@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
@@ -30,6 +31,7 @@ pub(super) struct Settings {
     pub(super) targets: Vec<String>,
     pub(super) other: Option<String>,
     pub(super) is_lazy: bool,
+    pub(super) sizes: SizeLimits,
     pub(super) pool: Option<PoolConfig>,
     #[cfg(feature = "iroh")]
     pub(super) identity: Identity,

@@ -52,13 +52,13 @@ pub(super) const MIN_RESERVED_CALLS: usize = 64;
 /// a message of maximum size.
 pub(super) const MIN_RESERVED_BYTES: usize = 2 * MAX_MESSAGE_BYTES + 1024;
 
-/// Maximum size of a header block that a server reads, as HTTP/2 counts it. There is room for [`MAX_METADATA_BYTES`] of metadata in base64
+/// Maximum size of a header block that a server reads by default, as HTTP/2 counts it. There is room for [`MAX_METADATA_BYTES`] of metadata in base64
 /// and for gRPC's own headers. HTTP/2 rejects larger blocks with status 431 or with a reset.
 pub const MAX_HEADER_BYTES: u32 = 2 * MAX_METADATA_BYTES as u32;
 
 /// Maximum size of a header block that a client reads. The limit is higher than for servers, because the trailers of a failed call carry
-/// error details.
-pub(super) const MAX_RESPONSE_HEADER_BYTES: u32 = 64 * 1024;
+/// error details, and because each call chooses its own limits.
+pub(super) const MAX_RESPONSE_HEADER_BYTES: u32 = 128 * 1024;
 
 /// Default number of calls that may be in flight on a connection. Unread streams count as calls, so the limit is high enough that thousands
 /// of them do not block other calls.
@@ -102,7 +102,10 @@ pub struct GrpcConfig {
     /// Maximum number of calls in flight on one connection. The server announces the limit, and clients delay further calls. HTTP/2 refuses
     /// the calls of clients that ignore the limit.
     pub max_calls_per_connection: u32,
-    /// Maximum size of a request. The limit of a method applies if it is lower. The value is capped at [`MAX_MESSAGE_BYTES`].
+    /// Maximum size of a request. The limit of a method applies if it is lower.
+    ///
+    /// With the default, the [limits of the router](crate::Router::limits) apply. A higher value raises
+    /// them on this server, also for responses.
     pub max_message_bytes: usize,
     /// Maximum number of buffered bytes of incomplete requests, over all connections. The server rejects calls that would exceed it with
     /// `RESOURCE_EXHAUSTED`.

@@ -57,12 +57,12 @@ pub struct AcceptConfig {
 }
 
 impl Default for AcceptConfig {
-    /// 4096 connections, 16 connections and 8192 calls per peer, and 1024 handshakes of at most 10 seconds.
+    /// 4096 connections, 16 connections and 16,384 calls per peer, and 1024 handshakes of at most 10 seconds.
     fn default() -> Self {
         Self {
             max_connections: 4096,
             max_connections_per_peer: 16,
-            max_calls_per_peer: 8192,
+            max_calls_per_peer: 16_384,
             max_handshakes: 1024,
             handshake_timeout: Duration::from_secs(10),
             connection: Limits::default(),

@@ -271,6 +271,10 @@ impl Connect for IrohConnector {
         self.offer.is_some()
     }
 
+    fn max_calls(connection: &IrohConnection) -> usize {
+        connection.max_calls()
+    }
+
     fn is_silent(connection: &IrohConnection) -> bool {
         connection.is_silent()
     }

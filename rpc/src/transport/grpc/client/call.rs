@@ -27,7 +27,6 @@ use crate::{
     codec::Codec,
     dispatch::BoxFuture,
     metadata::Metadata,
-    method::MAX_MESSAGE_BYTES,
     status::{Result, Status},
     transport::grpc::{
         http2::ReceivedBody,
@@ -100,6 +99,7 @@ pub(crate) struct PendingCall {
     method: Method,
     options: Arc<MessageOptions>,
     deadline: Option<CallDeadline>,
+    limit_bytes: usize,
     compression: Option<Arc<Compression>>,
 }
 
@@ -128,10 +128,12 @@ pub(crate) fn encode_request(
         method,
         body,
         compression,
+        sizes,
         ..
     } = request;
-    let body =
-        Outbound::new(body, method, options.send, Side::Client).with_compression(compression);
+    let body = Outbound::new(body, method, options.send, Side::Client)
+        .with_compression(compression)
+        .with_sizes(sizes);
     Ok((head.map(|()| body), pending))
 }
 
@@ -204,6 +206,7 @@ fn head(
     let pending = PendingCall {
         method: request.method.clone(),
         options: Arc::clone(options),
+        limit_bytes: request.sizes.message_bytes(),
         deadline,
         compression: request.compression.clone(),
     };
@@ -307,7 +310,7 @@ impl PendingCall {
         if single
             && self.compression.is_none()
             && let Some((mut message, trailers)) =
-                body.take_with_trailers(|chunk| is_one_message(chunk, MAX_MESSAGE_BYTES))
+                body.take_with_trailers(|chunk| is_one_message(chunk, self.limit_bytes))
         {
             let end = status::read(&trailers).ok_or_else(|| status::missing(self.path()))?;
             let trailers = end.map_err(|status| self.path().ended_with(status))?;
@@ -315,7 +318,7 @@ impl PendingCall {
             let body = Body::one(message).with_trailers(trailers);
             return Ok(Rest::Nothing(Response { metadata, body }));
         }
-        let mut inbound = Inbound::new(body, self.method, encoding, MAX_MESSAGE_BYTES);
+        let mut inbound = Inbound::new(body, self.method, encoding, self.limit_bytes);
         inbound.set_compression(self.compression);
         let mut responses = Responses::new(inbound, self.deadline, guard);
         if single {
@@ -433,6 +436,7 @@ mod tests {
 
     fn pending(timeout: Option<Duration>) -> PendingCall {
         PendingCall {
+            limit_bytes: crate::method::MAX_MESSAGE_BYTES,
             method: Method::Path("/a.B/C".into()),
             options: Arc::default(),
             deadline: timeout.map(|timeout| CallDeadline {

@@ -158,6 +158,10 @@ impl GrpcConnection {
         self.0.local_addr
     }
 
+    pub(super) fn max_calls(&self) -> usize {
+        self.0.places.limit()
+    }
+
     /// Waits until the connection accepts no new calls, and returns the reason. Calls in flight may still complete.
     pub async fn retired(&self) -> Status {
         let mut retired = self.0.retired.clone();

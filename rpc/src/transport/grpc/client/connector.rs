@@ -391,6 +391,10 @@ impl Connect for GrpcConnector {
         connection.retired().await
     }
 
+    fn max_calls(connection: &GrpcConnection) -> usize {
+        connection.max_calls()
+    }
+
     fn resolve(&self, peer: &GrpcPeer) -> Option<BoxFuture<'static, Result<Vec<GrpcPeer>>>> {
         if peer.address.is_some() || peer.socket.is_some() || peer.host().parse::<IpAddr>().is_ok()
         {

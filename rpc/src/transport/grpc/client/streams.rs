@@ -26,6 +26,7 @@ use crate::{
         },
     },
 };
+use crate::{size_limits::METADATA_ADVICE, status::Status, wire::metadata_fits};
 
 /// The handle of `h2` that opens streams, with the settings of the calls. The connection stays open while a clone exists.
 #[derive(Clone)]
@@ -72,6 +73,9 @@ impl Streams {
 
     /// Passes a request to `h2`. Also returns the pump of the messages that have to wait, which is boxed because most calls have none.
     fn start(&self, request: Request) -> Result<(Started, Option<Box<Pump<Outbound>>>)> {
+        if !metadata_fits(&request.metadata) {
+            self.check_long_metadata(&request)?;
+        }
         let is_stream = request.body.is_stream();
         let (request, pending) = encode_request(request, &self.options, &self.origin)?;
         let (head, body) = request.into_parts();
@@ -83,6 +87,20 @@ impl Streams {
                 .poll(&mut Context::from_waker(Waker::noop()))
                 .is_ready();
         Ok((started, (!is_sent).then(|| Box::new(pump))))
+    }
+
+    /// Refuses metadata for which the server might close the connection, and end all its calls.
+    #[cold]
+    fn check_long_metadata(&self, request: &Request) -> Result<()> {
+        let (path, bytes) = (request.method.path(), request.metadata.size_bytes());
+        match self.receive_buffer.traffic().header_limit() {
+            Some(limit) if bytes > limit as usize => Err(Status::resource_exhausted(format!(
+                "{path}: the metadata has {bytes} bytes, and the server accepts headers of {limit} \
+                 bytes: {METADATA_ADVICE}"
+            ))
+            .with_not_accepted()),
+            _ => Ok(()),
+        }
     }
 
     /// Passes a request with one small message to `h2`, without compression.

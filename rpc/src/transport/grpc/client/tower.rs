@@ -18,8 +18,9 @@ use super::{
     call::{MessageOptions, Origin, encode_request},
     confirm::Confirmed,
 };
+use crate::call::HttpCaller;
 use crate::{
-    call::{Peer, Request, Response, unless_recalled},
+    call::{Request, Response, unless_recalled},
     dispatch::Dispatch,
     peers::Session,
     status::{Result, Status},
@@ -196,11 +197,21 @@ fn caller(request: &Request) -> http::Extensions {
     if let Some(session) = request.extension::<Session>() {
         extensions.insert(session.clone());
     }
-    if let Peer::Address(address) = request.peer {
-        extensions.insert(TcpConnectInfo {
-            local_addr: None,
-            remote_addr: Some(address),
-        });
+    if let Some(caller) = request.extension::<HttpCaller>() {
+        extensions.insert(caller.clone());
+        if caller.address.is_some() {
+            extensions.get_or_insert(TcpConnectInfo {
+                local_addr: None,
+                remote_addr: caller.address,
+            });
+        }
+        #[cfg(unix)]
+        if caller.unix_credentials.is_some() {
+            extensions.get_or_insert(tonic::transport::server::UdsConnectInfo {
+                peer_addr: None,
+                peer_cred: caller.unix_credentials,
+            });
+        }
     }
     extensions
 }

@@ -51,7 +51,8 @@ impl FloodGuard {
             Seen::Data {
                 payload_bytes: 0, ..
             }
-            | Seen::GoAway(_) => {}
+            | Seen::GoAway(_)
+            | Seen::HeaderLimit(_) => {}
             Seen::Data {
                 flags,
                 payload_bytes,

@@ -26,8 +26,8 @@ pub(crate) struct FrameScanner {
     header_bytes: usize,
     /// Remaining bytes of the current payload.
     payload_bytes: usize,
-    /// The received payload of an incomplete GOAWAY.
-    go_away: Option<Vec<u8>>,
+    /// The type and the received payload of an incomplete GOAWAY or SETTINGS.
+    kept: Option<(u8, Vec<u8>)>,
 }
 
 /// Consecutive bytes that belong to one part of a frame.
@@ -61,6 +61,8 @@ pub(crate) enum Seen {
     Reset(u32),
     /// A complete GOAWAY frame.
     GoAway(GoAway),
+    /// The size of the header blocks that the peer accepts, which `h2` neither applies nor reports.
+    HeaderLimit(u32),
 }
 
 /// Reason for which a peer closes the connection.
@@ -82,6 +84,8 @@ impl GoAway {
 const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const MAX_HEADER_LIST_SIZE: u16 = 6;
 const GO_AWAY: u8 = 7;
 pub(crate) const CONTINUATION: u8 = 9;
 
@@ -142,14 +146,14 @@ impl FrameScanner {
                     }),
                     HEADERS => Some(Seen::Headers(stream)),
                     RST_STREAM => Some(Seen::Reset(stream)),
-                    GO_AWAY if payload_bytes > 0 => {
-                        self.go_away = Some(Vec::new());
+                    GO_AWAY | SETTINGS if payload_bytes > 0 => {
+                        self.kept = Some((kind, Vec::new()));
                         None
                     }
                     _ => None,
                 },
-                Piece::Payload if self.go_away.is_some() => {
-                    self.scan_go_away(&bytes[..here], &mut report);
+                Piece::Payload if self.kept.is_some() => {
+                    self.scan_kept(&bytes[..here], &mut report);
                     None
                 }
                 Piece::Payload | Piece::Other => None,
@@ -188,9 +192,9 @@ impl FrameScanner {
         }
     }
 
-    /// Reads a part of a GOAWAY's payload, which consists of the last stream, the reason, and the debug data.
-    fn scan_go_away(&mut self, bytes: &[u8], report: &mut impl FnMut(Seen) -> bool) {
-        let Some(payload) = &mut self.go_away else {
+    /// Reads a part of a kept payload. That of a GOAWAY consists of the last stream, the reason, and the debug data.
+    fn scan_kept(&mut self, bytes: &[u8], report: &mut impl FnMut(Seen) -> bool) {
+        let Some((_, payload)) = &mut self.kept else {
             return;
         };
         let room = (8 + MAX_DEBUG_DATA_BYTES) - payload.len();
@@ -198,8 +202,14 @@ impl FrameScanner {
         if self.payload_bytes > 0 {
             return;
         }
-        let payload = self.go_away.take().unwrap_or_default();
-        if let Some((head, debug_data)) = payload.split_at_checked(8) {
+        let (kind, payload) = self.kept.take().unwrap_or_default();
+        if kind == SETTINGS {
+            for mut setting in payload.chunks_exact(6) {
+                if setting.get_u16() == MAX_HEADER_LIST_SIZE {
+                    report(Seen::HeaderLimit(setting.get_u32()));
+                }
+            }
+        } else if let Some((head, debug_data)) = payload.split_at_checked(8) {
             report(Seen::GoAway(GoAway {
                 reason: (&head[4..]).get_u32(),
                 debug_data: debug_data.to_vec(),

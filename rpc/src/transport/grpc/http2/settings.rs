@@ -16,9 +16,9 @@
 use std::time::Duration;
 
 use super::windows::{CLIENT_WINDOW_BYTES, server_window_bytes};
+use crate::size_limits::SizeLimits;
 use crate::transport::grpc::config::{
-    GrpcConfig, MAX_FRAME_BYTES, MAX_HEADER_BYTES, MAX_RESPONSE_HEADER_BYTES, SEND_BUFFER_BYTES,
-    STREAM_WINDOW_BYTES,
+    GrpcConfig, MAX_FRAME_BYTES, MAX_RESPONSE_HEADER_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
 
 /// Number of reset streams that a connection remembers, unless `max_calls_per_connection` is
@@ -46,7 +46,7 @@ const MIN_UNSEEN_CANCELLED: usize = 4096;
 const SMALL_FRAMES_BYTES: usize = usize::MAX;
 
 /// Returns the HTTP/2 settings of a server's connection.
-pub(crate) fn server_builder(config: &GrpcConfig) -> h2::server::Builder {
+pub(crate) fn server_builder(config: &GrpcConfig, sizes: SizeLimits) -> h2::server::Builder {
     let max_calls = config.max_calls_per_connection;
     let mut builder = h2::server::Builder::new();
     builder
@@ -54,7 +54,7 @@ pub(crate) fn server_builder(config: &GrpcConfig) -> h2::server::Builder {
         .initial_connection_window_size(server_window_bytes(max_calls))
         .data_frame_budget(SMALL_FRAMES_BYTES)
         .max_frame_size(MAX_FRAME_BYTES)
-        .max_header_list_size(MAX_HEADER_BYTES)
+        .max_header_list_size(2 * sizes.metadata_bytes() as u32)
         .max_concurrent_streams(max_calls)
         .max_concurrent_reset_streams(MAX_REMEMBERED_RESETS.max(max_calls as usize))
         .reset_stream_duration(REMEMBERED_FOR)

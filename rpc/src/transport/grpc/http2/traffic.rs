@@ -56,6 +56,7 @@ pub(crate) struct Traffic {
     read_bytes: AtomicU64,
     is_flood: AtomicBool,
     go_away: Mutex<Option<GoAway>>,
+    header_limit: Mutex<Option<u32>>,
     /// Data that must be sent before the next frame of `h2`.
     next: Mutex<Bytes>,
     has_next: AtomicBool,
@@ -192,6 +193,11 @@ impl Traffic {
         Poll::Ready(Ok(()))
     }
 
+    /// Returns the limit for header blocks that the peer has announced.
+    pub(crate) fn header_limit(&self) -> Option<u32> {
+        *lock(&self.header_limit)
+    }
+
     /// Returns the last GOAWAY of the peer.
     pub(crate) fn go_away(&self) -> Option<GoAway> {
         lock(&self.go_away).clone()
@@ -296,6 +302,7 @@ impl Meter {
                         self.streams.insert(stream);
                     }
                 }
+                Seen::HeaderLimit(bytes) => *lock(&traffic.header_limit) = Some(bytes),
                 Seen::GoAway(go_away) => *lock(&traffic.go_away) = Some(go_away),
             }
             is_passed
@@ -401,8 +408,8 @@ mod tests {
         near.write_all(&flood).await.unwrap();
         let receive_buffer: Arc<ReceiveBuffer> = Arc::default();
         let config = GrpcConfig::default();
-        let handshake =
-            server_builder(&config).handshake::<_, Bytes>(Metered::new(far, &receive_buffer));
+        let handshake = server_builder(&config, crate::SizeLimits::new())
+            .handshake::<_, Bytes>(Metered::new(far, &receive_buffer));
         let mut h2 = handshake.await.unwrap();
         let mut accepted = 0;
         let error = loop {
@@ -427,8 +434,8 @@ mod tests {
         let receive_buffer: Arc<ReceiveBuffer> = Arc::default();
         let server = tokio::spawn(async move {
             let config = GrpcConfig::default();
-            let handshake =
-                server_builder(&config).handshake::<_, Bytes>(Metered::new(far, &receive_buffer));
+            let handshake = server_builder(&config, crate::SizeLimits::new())
+                .handshake::<_, Bytes>(Metered::new(far, &receive_buffer));
             let mut h2 = handshake.await.unwrap();
             let mut accepted = Vec::new();
             loop {

@@ -201,8 +201,8 @@ mod tests {
             max_calls_per_connection: 1024,
             ..GrpcConfig::default()
         };
-        let handshake =
-            server_builder(&config).handshake::<_, Bytes>(Metered::new(io, &receive_buffer));
+        let handshake = server_builder(&config, crate::SizeLimits::new())
+            .handshake::<_, Bytes>(Metered::new(io, &receive_buffer));
         let mut h2 = handshake.await.unwrap();
         let mut windows = Windows::server(config.max_calls_per_connection);
         let mut held = Vec::new();

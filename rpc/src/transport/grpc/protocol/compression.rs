@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Compression as Messages, Request, Response},
     connectivity::ChannelState,
@@ -94,6 +95,10 @@ impl<D: Dispatch> Dispatch for Compressing<D> {
         self.compression.0.responses.set_arrived(false);
         request.compression = Some(Arc::clone(&self.compression.0));
         self.inner.dispatch(request)
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.inner.size_limits()
     }
 
     fn channel_state(&self) -> ChannelState {

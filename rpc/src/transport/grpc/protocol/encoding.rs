@@ -14,6 +14,9 @@ pub enum Encoding {
     /// `zstd`, which is faster and compresses better than `gzip`. Both sides must support it.
     #[cfg(feature = "grpc-compression")]
     Zstd,
+    /// `deflate`: the format of zlib, which the libraries for C++, Python and Node offer.
+    #[cfg(feature = "grpc-compression")]
+    Deflate,
 }
 
 impl Encoding {
@@ -23,6 +26,8 @@ impl Encoding {
         Self::Zstd,
         #[cfg(feature = "grpc-compression")]
         Self::Gzip,
+        #[cfg(feature = "grpc-compression")]
+        Self::Deflate,
     ];
 
     /// Returns the name of the encoding in gRPC headers.
@@ -33,6 +38,8 @@ impl Encoding {
             Self::Gzip => "gzip",
             #[cfg(feature = "grpc-compression")]
             Self::Zstd => "zstd",
+            #[cfg(feature = "grpc-compression")]
+            Self::Deflate => "deflate",
         }
     }
 
@@ -64,7 +71,7 @@ impl Encoding {
             })?;
         if whole.len() > limit_bytes {
             return Err(Status::resource_exhausted(format!(
-                "{path}: a message of {} compressed bytes is over the limit of {limit_bytes} bytes when it is decompressed",
+                "{path}: a message of {} compressed bytes is over the limit of {limit_bytes} bytes when it is decompressed (`max_message_bytes`)",
                 message.len()
             )));
         }
@@ -116,7 +123,11 @@ pub(crate) const MIN_COMPRESSED_BYTES: usize = 128;
 mod codecs {
     use std::io::{Error, Read, Result, Write};
 
-    use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
+    use flate2::{
+        Compression,
+        bufread::{GzDecoder, ZlibDecoder},
+        write::{GzEncoder, ZlibEncoder},
+    };
 
     use super::Encoding;
 
@@ -132,6 +143,11 @@ mod codecs {
         match encoding {
             Encoding::Gzip => {
                 let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+                encoder.write_all(message)?;
+                encoder.finish()
+            }
+            Encoding::Deflate => {
+                let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
                 encoder.write_all(message)?;
                 encoder.finish()
             }
@@ -162,6 +178,12 @@ mod codecs {
                 Err(Error::other(format!(
                     "it has more than {MAX_MEMBERS} members"
                 )))
+            }
+            Encoding::Deflate => {
+                ZlibDecoder::new(message)
+                    .take(most)
+                    .read_to_end(&mut whole)?;
+                Ok(whole)
             }
             Encoding::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(message)?;
@@ -259,6 +281,6 @@ mod tests {
         assert_eq!(choose(None, Encoding::ALL), None);
         let header = HeaderValue::from_static("identity");
         assert_eq!(choose(Some(&header), Encoding::ALL), None);
-        assert_eq!(list(Encoding::ALL).unwrap(), "identity,zstd,gzip");
+        assert_eq!(list(Encoding::ALL).unwrap(), "identity,zstd,gzip,deflate");
     }
 }

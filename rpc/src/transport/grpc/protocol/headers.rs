@@ -8,11 +8,11 @@ use base64::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
+use crate::size_limits::SizeLimits;
 use crate::{
     metadata::{ENTRY_OVERHEAD_BYTES, Metadata},
     method::Priority,
     status::Status,
-    transport::grpc::config::MAX_RESPONSE_HEADER_BYTES,
 };
 
 pub(crate) const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -65,12 +65,12 @@ pub(crate) fn find<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a 
 /// Reads the metadata in a header block. Headers that cannot be metadata are ignored, as the gRPC specification requires.
 ///
 /// # Errors
-/// Returns an error if a binary value is not valid base64, or if the metadata exceeds the maximum size of a header block.
+/// Returns an error if a binary value is not valid base64, or if the metadata exceeds the highest limit.
 pub(crate) fn read(headers: &HeaderMap) -> Result<Metadata, MetadataError> {
     let mut metadata = Metadata::new();
-    // The size is checked before anything is copied. A header can contain many joined values, and each value becomes an entry with its own
+    // The size is checked before a name is copied. A header can contain many joined values, and each value becomes an entry with its own
     // copy of the name.
-    let mut left_bytes = MAX_RESPONSE_HEADER_BYTES as usize;
+    let mut left_bytes = MAX_READ_BYTES;
     let mut count = |key: &str, value: &[u8]| -> Result<(), MetadataError> {
         let bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES;
         left_bytes = left_bytes
@@ -92,10 +92,10 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Metadata, MetadataError> {
         }
         // Proxies may join several values with the same name.
         for value in value.as_bytes().split(|byte| *byte == b',') {
-            count(key, value)?;
             let value = BASE64
                 .decode(value.trim_ascii())
                 .map_err(|_| MetadataError::NotBase64(name.clone()))?;
+            count(key, &value)?;
             let _ = metadata.append_raw(key.to_owned(), value.into());
         }
     }
@@ -117,7 +117,7 @@ impl MetadataError {
                 Status::internal(format!("{whose}: the metadata {name} is not base64"))
             }
             Self::TooLarge => Status::resource_exhausted(format!(
-                "{whose}: the metadata is over the limit of {MAX_RESPONSE_HEADER_BYTES} bytes"
+                "{whose}: the metadata is over the limit of {MAX_READ_BYTES} bytes"
             )),
         }
     }
@@ -157,6 +157,8 @@ pub(crate) const fn priority_name(priority: Priority) -> &'static str {
         Priority::Critical => "critical",
     }
 }
+
+const MAX_READ_BYTES: usize = SizeLimits::HIGHEST.metadata_bytes();
 
 #[cfg(test)]
 mod tests {
@@ -205,7 +207,7 @@ mod tests {
             read(&HeaderMap::from_iter([(name, value)]))
         };
         assert_eq!(read_joined(1000, 60).unwrap().len(), 60);
-        for (key_bytes, values) in [(1000, 70), (1, 2000), (30_000, 30_000)] {
+        for (key_bytes, values) in [(1000, 130), (1, 4000), (30_000, 30_000)] {
             let read = read_joined(key_bytes, values);
             assert!(matches!(read, Err(MetadataError::TooLarge)), "{read:?}");
         }

@@ -10,6 +10,8 @@ mod spares;
 pub(super) mod status;
 pub(super) mod timeout;
 
+#[cfg(feature = "grpc-connect")]
+pub(super) use self::inbound::BodyError;
 #[cfg(feature = "grpc-web")]
 pub(super) use self::inbound::Malformed;
 pub use self::{

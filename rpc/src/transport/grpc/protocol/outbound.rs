@@ -18,12 +18,11 @@ use super::{
     frame::{PREFIX_BYTES, put_prefix},
     status,
 };
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{Batch, Body, Compression, Method, Wish, check_size},
-    method::MAX_MESSAGE_BYTES,
     server::{panicked, too_many_trailers},
     status::{Result, Status},
-    wire::metadata_fits,
 };
 
 /// Maximum size of messages that are copied into a shared chunk. Larger messages are sent without copying.
@@ -50,6 +49,7 @@ pub(crate) struct Outbound {
     message: Option<Bytes>,
     end: Option<Result<()>>,
     done: bool,
+    sizes: SizeLimits,
 }
 
 /// The side that sends.
@@ -73,6 +73,7 @@ impl Outbound {
             message: None,
             end: None,
             done: false,
+            sizes: SizeLimits::new(),
         }
     }
 
@@ -98,6 +99,11 @@ impl Outbound {
     pub(crate) fn with_compression(mut self, compression: Option<Arc<Compression>>) -> Self {
         // Without an encoding, no message is compressed and there is no choice.
         self.compression = compression.filter(|_| self.encoding.is_some());
+        self
+    }
+
+    pub(crate) const fn with_sizes(mut self, sizes: SizeLimits) -> Self {
+        self.sizes = sizes;
         self
     }
 
@@ -199,11 +205,15 @@ impl Outbound {
     }
 
     fn put(&mut self, message: Bytes) -> Result<()> {
-        check_size(message.len(), MAX_MESSAGE_BYTES, self.method.path())?;
+        check_size(
+            message.len(),
+            self.sizes.message_bytes(),
+            self.method.path(),
+        )?;
         if let Some(encoding) = self.encoding {
             let (min_bytes, max_bytes) = match self.wish() {
                 Wish::Never | Wish::Unsaid => (MIN_COMPRESSED_BYTES, message.len().max(1) - 1),
-                Wish::Compressed => (0, MAX_MESSAGE_BYTES),
+                Wish::Compressed => (0, self.sizes.message_bytes()),
                 Wish::Plain => (usize::MAX, 0),
             };
             if message.len() >= min_bytes {
@@ -239,7 +249,7 @@ impl Outbound {
         let trailers = match end {
             Ok(()) => {
                 let metadata = self.body.take_trailers();
-                if metadata_fits(&metadata) {
+                if self.sizes.of_responses().allow(&metadata) {
                     Ok(status::ok(&metadata))
                 } else {
                     Err(too_many_trailers())
@@ -250,7 +260,7 @@ impl Outbound {
         Some(Ok(Frame::trailers(trailers.unwrap_or_else(|status| {
             let mut block = HeaderMap::with_capacity(4);
             // A call with a response was accepted.
-            status::write(&status.with_accepted(), &mut block);
+            status::write_within(&status.with_accepted(), self.sizes, &mut block);
             block
         }))))
     }

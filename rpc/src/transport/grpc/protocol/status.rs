@@ -11,17 +11,17 @@ use super::{
     headers::{self, BASE64, GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, NOT_ACCEPTED},
     timeout::CallDeadline,
 };
+use crate::size_limits::METADATA_ADVICE;
+use crate::size_limits::SizeLimits;
 use crate::{
     code::Code,
     metadata::Metadata,
     status::{Detail, Result, Status},
-    wire::{
-        limits::{CUT_MARK, MAX_METADATA_BYTES, MAX_STATUS_MESSAGE_BYTES},
-        metadata_fits,
-    },
+    wire::limits::CUT_MARK,
 };
 
-/// Maximum size of error details, encoded in base64. Together with the metadata and the message, they stay below the header size that
+/// Default limit for error details in base64. It grows with the limit for metadata.
+/// Together with the metadata and the message, they stay below the header size that
 /// clients accept.
 pub const MAX_DETAILS_HEADER_BYTES: usize = 8 * 1024;
 
@@ -63,28 +63,31 @@ pub(crate) fn missing(call: CallContext<'_>) -> Status {
 /// The error code must always reach the client. Therefore a message over its limit is truncated, metadata and details over their limits are
 /// omitted, and a warning is logged.
 pub(crate) fn write(status: &Status, block: &mut HeaderMap) {
+    write_within(status, SizeLimits::new(), block);
+}
+
+pub(crate) fn write_within(status: &Status, sizes: SizeLimits, block: &mut HeaderMap) {
     block.insert(GRPC_STATUS, HeaderValue::from(status.code().number()));
-    let message = cut(status.message());
+    let message = cut(status.message(), sizes);
     if !message.is_empty() {
         let encoded = percent_encode(&message);
         if let Ok(value) = HeaderValue::from_maybe_shared(Bytes::from(encoded)) {
             block.insert(GRPC_MESSAGE, value);
         }
     }
-    if metadata_fits(status.metadata()) {
+    if sizes.allow_in_status(status.metadata(), status.code()) {
         headers::write(status.metadata(), block);
-    } else {
-        tracing::warn!(
-            code = %status.code(),
-            bytes = status.metadata().size_bytes(),
-            limit_bytes = MAX_METADATA_BYTES,
-            "the metadata of a status was left out: it exceeds MAX_METADATA_BYTES; send less, or send it as a message"
-        );
     }
+    let limit_bytes = sizes.of_responses().metadata_bytes();
     if let Some(raw) = status.raw_details() {
-        write_details(status, raw, block);
+        write_details(status, raw, limit_bytes, block);
     } else if !status.details().is_empty() {
-        write_details(status, &encode_details(status, &message), block);
+        write_details(
+            status,
+            &encode_details(status, &message),
+            limit_bytes,
+            block,
+        );
     }
     if !status.was_accepted() {
         block.insert(NOT_ACCEPTED, HeaderValue::from_static("1"));
@@ -107,13 +110,13 @@ fn encode_details(status: &Status, message: &str) -> Vec<u8> {
     proto.encode_to_vec()
 }
 
-fn write_details(status: &Status, details: &[u8], block: &mut HeaderMap) {
+fn write_details(status: &Status, details: &[u8], limit_bytes: usize, block: &mut HeaderMap) {
     let encoded = BASE64.encode(details);
-    if encoded.len() > MAX_DETAILS_HEADER_BYTES {
+    if encoded.len() > limit_bytes {
         tracing::warn!(
             code = %status.code(),
             bytes = encoded.len(),
-            limit_bytes = MAX_DETAILS_HEADER_BYTES,
+            limit_bytes,
             "the details of a status were left out: in base64 they exceed MAX_DETAILS_HEADER_BYTES; send smaller details, or send them as a message"
         );
         return;
@@ -186,7 +189,7 @@ pub(crate) fn of_http(status: StatusCode) -> Status {
         format!("the server answered with HTTP {status} and no gRPC status"),
     );
     if status.as_u16() == 431 {
-        return status_of.with_not_accepted();
+        return status_of.with_advice(METADATA_ADVICE).with_not_accepted();
     }
     status_of
 }
@@ -327,17 +330,17 @@ fn of_reason(reason: h2::Reason) -> Code {
 }
 
 /// Truncates the message to its maximum encoded size and appends [`CUT_MARK`]. Shorter messages are returned unchanged.
-pub(crate) fn cut(message: &str) -> Cow<'_, str> {
-    let Some(end) = end_within(message, MAX_STATUS_MESSAGE_BYTES) else {
+pub(crate) fn cut(message: &str, sizes: SizeLimits) -> Cow<'_, str> {
+    let Some(end) = end_within(message, sizes.status_message_bytes()) else {
         return message.into();
     };
     tracing::warn!(
         bytes = message.len(),
-        limit_bytes = MAX_STATUS_MESSAGE_BYTES,
+        limit_bytes = sizes.status_message_bytes(),
         begins = &message[..message.floor_char_boundary(MAX_LOGGED_BYTES)],
         "the message of a status was cut: it exceeds MAX_STATUS_MESSAGE_BYTES; log long texts, or send them as details or as a message"
     );
-    let end = end_within(message, MAX_STATUS_MESSAGE_BYTES - CUT_MARK.len()).unwrap_or(end);
+    let end = end_within(message, sizes.status_message_bytes() - CUT_MARK.len()).unwrap_or(end);
     format!("{}{CUT_MARK}", &message[..end]).into()
 }
 
@@ -407,6 +410,7 @@ mod tests {
     use std::{io::Read as _, sync::Mutex};
 
     use super::*;
+    use crate::wire::limits::{MAX_METADATA_BYTES, MAX_STATUS_MESSAGE_BYTES};
 
     fn round_trip(status: &Status) -> Status {
         let mut block = HeaderMap::new();
@@ -494,7 +498,7 @@ mod tests {
             let fits = letter.repeat(MAX_STATUS_MESSAGE_BYTES / bytes);
             assert_eq!(round_trip(&Status::internal(&*fits)).message(), fits);
             let long = fits + letter;
-            let cut = cut(&long);
+            let cut = cut(&long, SizeLimits::new());
             assert!(cut.ends_with("... (cut)"), "{letter:?}");
             let encoded = percent_encode(&cut).len();
             assert!(

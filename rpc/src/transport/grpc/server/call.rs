@@ -20,6 +20,8 @@ use http::{
 use http_body::Body as HttpBody;
 use tokio::time::Instant;
 
+use super::caller::Callers;
+use crate::size_limits::SizeLimits;
 use crate::{
     call::{
         Body, Compression, Executions, Extensions, Method, Peer, Request, Response, Wait,
@@ -53,6 +55,7 @@ pub(crate) struct MessageOptions {
     accept: Vec<Encoding>,
     accept_header: Option<HeaderValue>,
     send: Vec<Encoding>,
+    /// Limit of this transport. With its default, the limit of the dispatch applies.
     max_message_bytes: usize,
     /// Limits the memory of incomplete requests.
     inbound_bytes: Arc<Quota>,
@@ -90,6 +93,16 @@ impl MessageOptions {
         }
     }
 
+    /// Returns the limits of calls, and the limit for their requests, which may be lower.
+    #[inline]
+    fn sizes(&self, of_dispatch: SizeLimits) -> (SizeLimits, usize) {
+        if self.max_message_bytes == MAX_MESSAGE_BYTES {
+            return (of_dispatch, of_dispatch.message_bytes());
+        }
+        let own = of_dispatch.max_message_bytes(self.max_message_bytes);
+        (own.max(of_dispatch), own.message_bytes())
+    }
+
     /// Returns the limit for the memory of incomplete requests.
     pub(crate) const fn inbound_bytes(&self) -> &Arc<Quota> {
         &self.inbound_bytes
@@ -124,6 +137,7 @@ pub(crate) fn answer<'a, D, B>(
     options: &'a MessageOptions,
     accounts: Option<&ClientAccounts>,
     peer: Peer,
+    callers: &Callers,
     refusal: Option<Status>,
     request: http::Request<B>,
 ) -> impl Future<Output = http::Response<Outbound>> + use<'a, D, B>
@@ -132,7 +146,7 @@ where
     B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    match read_call(dispatch, options, accounts, peer, refusal, request) {
+    match read_call(dispatch, options, accounts, peer, callers, refusal, request) {
         Ok((request, reply)) => dispatched(dispatch, request)
             .map(|answered| reply.with(answered))
             .left_future(),
@@ -149,6 +163,7 @@ fn read_call<'a, D, B>(
     options: &'a MessageOptions,
     accounts: Option<&ClientAccounts>,
     peer: Peer,
+    callers: &Callers,
     refusal: Option<Status>,
     request: http::Request<B>,
 ) -> Result<(Request, Reply<'a>), Box<http::Response<Outbound>>>
@@ -174,7 +189,7 @@ where
     if let Some(status) = refusal {
         return Err(refused(&status).into());
     }
-    let head = match Head::read(dispatch, options, &parts.uri, &parts.headers) {
+    let head = match Head::read(dispatch, options, callers, &parts.uri, &parts.headers) {
         Ok(head) => head,
         Err(Refusal::Status(status)) => return Err(refused(&status).into()),
         Err(Refusal::Encoding(status)) => {
@@ -197,6 +212,7 @@ where
     let responses = options.response_encoding(headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING));
     request.compression = (encoding.is_some() || responses.is_some()).then(Arc::default);
     let reply = Reply {
+        sizes: request.sizes,
         method: request.method.clone(),
         deadline: request.deadline,
         encoding: responses,
@@ -230,6 +246,7 @@ where
 
 /// The properties of a call that its response depends on.
 pub(super) struct Reply<'a> {
+    sizes: SizeLimits,
     method: Method,
     deadline: Option<Instant>,
     encoding: Option<Encoding>,
@@ -240,8 +257,13 @@ pub(super) struct Reply<'a> {
 
 impl Reply<'_> {
     /// Returns the properties of a call without compression.
-    pub(super) const fn plain(method: Method, deadline: Option<Instant>) -> Self {
+    pub(super) const fn plain(
+        method: Method,
+        deadline: Option<Instant>,
+        sizes: SizeLimits,
+    ) -> Self {
         Self {
+            sizes,
             method,
             deadline,
             encoding: None,
@@ -255,6 +277,7 @@ impl Reply<'_> {
             Ok(Response { metadata, body }) => {
                 let body = Outbound::new(body, self.method, self.encoding, Side::Server)
                     .with_deadline(self.deadline)
+                    .with_sizes(self.sizes)
                     .with_compression(self.compression);
                 let mut response = http::Response::new(body);
                 let block = response.headers_mut();
@@ -265,7 +288,7 @@ impl Reply<'_> {
                 headers::write(&metadata, block);
                 response
             }
-            Err(status) => refused(&status),
+            Err(status) => failed(&status, self.sizes),
         };
         if let Some(accepted) = self.accepted {
             let block = response.headers_mut();
@@ -282,10 +305,14 @@ pub(crate) fn is_critical(method: Option<&MethodDescriptor>) -> bool {
 
 /// Creates a response that contains only a status.
 pub(crate) fn refused(status: &Status) -> http::Response<Outbound> {
+    failed(status, SizeLimits::new())
+}
+
+fn failed(status: &Status, sizes: SizeLimits) -> http::Response<Outbound> {
     let mut response = http::Response::new(Outbound::nothing());
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
-    status::write(status, headers);
+    status::write_within(status, sizes, headers);
     response
 }
 
@@ -294,13 +321,14 @@ pub(super) fn dispatched<D: Dispatch>(
     dispatch: &D,
     request: Request,
 ) -> impl Future<Output = Result<Response>> {
+    let sizes = request.sizes;
     let call = match catch_unwind(AssertUnwindSafe(|| dispatch.dispatch(request))) {
         Ok(call) => AssertUnwindSafe(call).catch_unwind().left_future(),
         Err(panic) => lazy(|_| Err(panic)).right_future(),
     };
-    call.map(|answered| {
+    call.map(move |answered| {
         let response = answered.map_err(|_| panicked())??;
-        check_response(&response).map(|()| response)
+        check_response(&response, sizes).map(|()| response)
     })
 }
 
@@ -313,6 +341,8 @@ pub(super) struct Head {
     priority: Priority,
     pub(super) encoding: Option<Encoding>,
     pub(super) limit_bytes: usize,
+    sizes: SizeLimits,
+    extensions: Extensions,
 }
 
 pub(super) enum Refusal {
@@ -332,6 +362,7 @@ impl Head {
     pub(super) fn read<D: Dispatch>(
         dispatch: &D,
         options: &MessageOptions,
+        callers: &Callers,
         uri: &Uri,
         block: &HeaderMap,
     ) -> Result<Self, Refusal> {
@@ -357,19 +388,22 @@ impl Head {
         };
         let metadata =
             headers::read(block).map_err(|unreadable| unreadable.status(method.path()))?;
-        check_metadata(&metadata, method.path(), "request")?;
+        let (sizes, request_bytes) = options.sizes(dispatch.size_limits());
+        check_metadata(&metadata, sizes, method.path(), "request")?;
         let priority = headers::find(block, &PRIORITY)
             .and_then(|value| priority(value.as_bytes()))
             .or_else(|| known.map(|known| known.priority))
             .unwrap_or_default();
-        let limit_bytes = known.map_or(MAX_MESSAGE_BYTES, |known| known.message_limit_bytes());
+        let limit_bytes = known.map_or(request_bytes, |known| known.limit_within(sizes));
         Ok(Self {
             method,
             deadline,
             metadata,
             priority,
             encoding,
-            limit_bytes: limit_bytes.min(options.max_message_bytes),
+            limit_bytes: limit_bytes.min(request_bytes),
+            sizes,
+            extensions: callers.extensions(uri, block),
         })
     }
 
@@ -389,7 +423,8 @@ impl Head {
             is_nested: false,
             wait: Wait::No,
             compression: None,
-            extensions: Extensions::new(),
+            sizes: self.sizes,
+            extensions: self.extensions,
             executions: Executions::UNWATCHED,
         };
         if let Some(known) = known {

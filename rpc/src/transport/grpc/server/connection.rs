@@ -20,6 +20,7 @@ use tokio::{
 };
 use tonic::body::Body as TonicBody;
 
+use super::caller::Callers;
 #[cfg(feature = "grpc-connect")]
 use super::connect::{self, ConnectBody};
 #[cfg(feature = "grpc-web")]
@@ -30,6 +31,7 @@ use super::{
     state::{ServerState, TonicService},
     tonic_service::{self, TonicServiceBody},
 };
+use crate::call::HttpCaller;
 use crate::{
     call::{Peer, Standing},
     peers::{Presence, Session},
@@ -44,6 +46,7 @@ pub(crate) struct ConnectionContext {
     pub(crate) router: Arc<Router>,
     pub(crate) session: Session,
     pub(crate) peer: Peer,
+    pub(super) callers: Callers,
     pub(crate) accounts: Arc<ClientAccounts>,
     /// Number of calls in flight.
     pub(crate) calls: AtomicUsize,
@@ -58,19 +61,29 @@ pub(crate) struct ConnectionContext {
 
 impl ConnectionContext {
     /// Creates the state of a connection, whose session lasts until the [`Presence`] is dropped.
-    pub(crate) fn new(shared: &Arc<ServerState>, peer: Peer) -> (Arc<Self>, Presence) {
+    pub(crate) fn new(
+        shared: &Arc<ServerState>,
+        peer: Peer,
+        socket: HttpCaller,
+    ) -> (Arc<Self>, Presence) {
         let accounts = shared.accounts(&peer);
         let (presence, router) = shared.router.for_connection(peer, accounts.standing);
         presence.begin()(None);
-        let connection = Self::with(shared, Arc::new(router), &presence, accounts);
+        let connection = Self::with(shared, Arc::new(router), &presence, accounts, socket);
         (Arc::new(connection), presence)
     }
 
     /// Creates the state of a request that another HTTP server has received. Its handler has no session.
-    pub(super) fn of_request(shared: &Arc<ServerState>, peer: Peer) -> Self {
+    pub(super) fn of_request(shared: &Arc<ServerState>, peer: Peer, socket: HttpCaller) -> Self {
         let accounts = shared.accounts(&peer);
         let presence = Presence::new(peer, accounts.standing, None);
-        Self::with(shared, Arc::clone(&shared.router), &presence, accounts)
+        Self::with(
+            shared,
+            Arc::clone(&shared.router),
+            &presence,
+            accounts,
+            socket,
+        )
     }
 
     fn with(
@@ -78,8 +91,10 @@ impl ConnectionContext {
         router: Arc<Router>,
         presence: &Presence,
         accounts: Arc<ClientAccounts>,
+        socket: HttpCaller,
     ) -> Self {
         Self {
+            callers: Callers::new(socket, router.extensions.clone()),
             router,
             session: presence.session.clone(),
             shared: Arc::clone(shared),
@@ -216,27 +231,11 @@ impl ConnectionContext {
         match web::incoming(origins, request) {
             web::Incoming::Plain(request) => {
                 #[cfg(feature = "grpc-connect")]
-                if let Some(protocol) = self
-                    .shared
-                    .connect
-                    .as_ref()
+                if let Some(server) = self
+                    .connect(origins)
                     .filter(|_| connect::is_meant(&request))
                 {
-                    let server = connect::Server {
-                        protocol,
-                        origins,
-                        router: &self.router,
-                        options: &self.shared.options,
-                        accounts: &self.accounts,
-                        peer: &self.peer,
-                    };
-                    let refused = async {
-                        if refusal.is_none() {
-                            self.aborted().await;
-                        }
-                        refusal.unwrap_or_else(grace_period_over)
-                    };
-                    let response = server.answer(request, refused).await;
+                    let response = server.answer(request, self.refused(refusal)).await;
                     return response.map(|body| ResponseBody::Connect(Box::new(body)));
                 }
                 self.answer_grpc(refusal, request).await
@@ -245,11 +244,64 @@ impl ConnectionContext {
                 response.map(|()| ResponseBody::Router(Outbound::nothing()))
             }
             web::Incoming::Web(call, request) => {
-                let response = self.answer_grpc(refusal, request).await;
+                let response = if call.is_json {
+                    self.answer_json(origins, refusal, request).await
+                } else {
+                    self.answer_grpc(refusal, request).await
+                };
                 call.outgoing(response)
                     .map(|body| ResponseBody::Web(Box::new(body)))
             }
         }
+    }
+
+    /// Responds to a call of gRPC-Web with JSON, which needs the descriptors of the Connect protocol.
+    #[cfg(feature = "grpc-web")]
+    #[cfg_attr(
+        not(feature = "grpc-connect"),
+        allow(
+            unused_variables,
+            clippy::unused_async,
+            reason = "JSON needs the feature"
+        )
+    )]
+    async fn answer_json(
+        &self,
+        origins: &web::Origins,
+        refusal: Option<Status>,
+        request: http::Request<TonicBody>,
+    ) -> http::Response<ResponseBody> {
+        #[cfg(feature = "grpc-connect")]
+        if let Some(server) = self.connect(origins) {
+            let response = server.answer_web(request, self.refused(refusal)).await;
+            return response.map(|body| ResponseBody::Connect(Box::new(body)));
+        }
+        let why = "the server accepts only protobuf; `GrpcServer::connect_protocol` enables JSON";
+        let mut response = refused(&Status::unimplemented(why)).map(ResponseBody::Router);
+        *response.status_mut() = http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        response
+    }
+
+    #[cfg(feature = "grpc-connect")]
+    fn connect<'a>(&'a self, origins: &'a web::Origins) -> Option<connect::Server<'a>> {
+        Some(connect::Server {
+            protocol: self.shared.connect.as_ref()?,
+            origins,
+            router: &self.router,
+            options: &self.shared.options,
+            accounts: &self.accounts,
+            peer: &self.peer,
+            callers: &self.callers,
+        })
+    }
+
+    /// Resolves at once if the server has no room for a call, and otherwise when it aborts the call.
+    #[cfg(feature = "grpc-connect")]
+    async fn refused(&self, refusal: Option<Status>) -> Status {
+        if refusal.is_none() {
+            self.aborted().await;
+        }
+        refusal.unwrap_or_else(grace_period_over)
     }
 
     fn answer_grpc<B>(
@@ -267,9 +319,17 @@ impl ConnectionContext {
         }
         let (router, options) = (&self.router, &self.shared.options);
         let (accounts, peer) = (Some(&*self.accounts), self.peer.clone());
-        answer(&**router, options, accounts, peer, refusal, request)
-            .map(|response| response.map(ResponseBody::Router))
-            .right_future()
+        answer(
+            &**router,
+            options,
+            accounts,
+            peer,
+            &self.callers,
+            refusal,
+            request,
+        )
+        .map(|response| response.map(ResponseBody::Router))
+        .right_future()
     }
 
     async fn answer_by_tonic<B>(

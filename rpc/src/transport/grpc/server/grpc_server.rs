@@ -28,7 +28,6 @@ use super::{
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
-    method::MAX_MESSAGE_BYTES,
     observe::LogLimiter,
     server::Router,
     transport::grpc::{
@@ -304,7 +303,7 @@ impl GrpcServer {
     }
 
     fn into_state(self) -> Arc<ServerState> {
-        let max_message_bytes = self.config.max_message_bytes.min(MAX_MESSAGE_BYTES);
+        let max_message_bytes = self.config.max_message_bytes;
         let max_inbound_bytes = self.config.max_inbound_bytes;
         let options =
             MessageOptions::new(self.accept, self.send, max_message_bytes, max_inbound_bytes);

@@ -13,6 +13,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
+use super::caller::of_socket;
 #[cfg(feature = "grpc-web")]
 use super::http1;
 use super::{
@@ -21,6 +22,7 @@ use super::{
     shutdown::NEXT_CALL_TIMEOUT,
     state::{OpenConnection, ServerState},
 };
+use crate::call::HttpCaller;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
@@ -80,6 +82,7 @@ where
     let shared = open.shared().clone();
     let mut server = shared.drained();
     let time_for_silence = Instant::now() + NEXT_CALL_TIMEOUT;
+    let socket = of_socket(&io, &peer);
     let mut io = Rewind::new(io);
     tokio::select! {
         // Bytes that have arrived take precedence over the shutdown.
@@ -89,7 +92,7 @@ where
     }
     pending.mark_active();
     tokio::select! {
-        begun = shake_hands(open, pending, security, io, peer) => begun,
+        begun = shake_hands(open, pending, security, io, peer, socket) => begun,
         () = shut_down(&mut server, None) => Err(was_shut_down()),
     }
 }
@@ -117,6 +120,7 @@ async fn shake_hands<I>(
     security: Security,
     io: Rewind<I>,
     peer: Peer,
+    socket: HttpCaller,
 ) -> io::Result<()>
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -130,10 +134,10 @@ where
         let accepted = in_time(shared.config.handshake_timeout, tls.accept(io));
         let (stream, certified) = accepted.await?;
         let peer = certified.unwrap_or(peer);
-        return take_place(open, pending, handshake, Rewind::new(stream), peer).await;
+        return take_place(open, pending, handshake, Rewind::new(stream), peer, socket).await;
     }
     let Security { .. } = security;
-    take_place(open, pending, handshake, io, peer).await
+    take_place(open, pending, handshake, io, peer, socket).await
 }
 
 /// Waits for a place among the served connections, and serves the connection. If no place becomes available, the client is told the reason.
@@ -143,6 +147,7 @@ async fn take_place<I>(
     handshake: Permit,
     mut io: Rewind<I>,
     peer: Peer,
+    socket: HttpCaller,
 ) -> io::Result<()>
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -166,17 +171,17 @@ where
     #[cfg(feature = "grpc-web")]
     if shared.web.is_some() && !io.is_http2() {
         tokio::spawn(async move {
-            http1::serve(open.shared(), io, peer).await;
+            http1::serve(open.shared(), io, peer, socket).await;
             drop((place, accounts, open));
         });
         return Ok(());
     }
     // Clients of Unix sockets have no host name to send, and may send the path of the socket instead.
     let io = PathAuthority::new(io, matches!(peer, Peer::Unknown));
-    let connection = in_time(config.handshake_timeout, http2::open(config, io)).await?;
+    let connection = in_time(config.handshake_timeout, http2::open(shared, io)).await?;
     tokio::spawn(async move {
         tracing::debug!(%peer, "a connection was opened");
-        http2::serve(open.shared(), connection, peer.clone()).await;
+        http2::serve(open.shared(), connection, peer.clone(), socket).await;
         tracing::debug!(%peer, "a connection ended");
         drop((place, accounts, open));
     });

@@ -29,11 +29,11 @@ use super::{
     shutdown::{NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
 };
+use crate::{call::HttpCaller, dispatch::Dispatch};
 use crate::{
     call::Peer,
     status::Status,
     transport::grpc::{
-        config::MAX_HEADER_BYTES,
         protocol::{Outbound, headers::is_grpc},
         socket::{LINGER, ReturnOnDrop, linger},
     },
@@ -43,22 +43,22 @@ use crate::{
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the calls of a connection one after the other, until the client closes the connection or the server has drained it.
-pub(crate) async fn serve<I>(shared: &Arc<ServerState>, io: I, peer: Peer)
+pub(crate) async fn serve<I>(shared: &Arc<ServerState>, io: I, peer: Peer, socket: HttpCaller)
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (io, returned) = ReturnOnDrop::new(io);
-    serve_calls(shared, io, peer).await;
+    serve_calls(shared, io, peer, socket).await;
     if let Ok(io) = returned.await {
         linger(io).await;
     }
 }
 
-async fn serve_calls<I>(shared: &Arc<ServerState>, io: I, peer: Peer)
+async fn serve_calls<I>(shared: &Arc<ServerState>, io: I, peer: Peer, socket: HttpCaller)
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (connection, _presence) = ConnectionContext::new(shared, peer);
+    let (connection, _presence) = ConnectionContext::new(shared, peer, socket);
     let called = Arc::clone(&connection);
     let (activity, mut active) = watch::channel(Activity::default());
     let (latest, mut calls) = watch::channel(Weak::new());
@@ -72,7 +72,7 @@ where
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
-        .max_buf_size(4 * MAX_HEADER_BYTES as usize);
+        .max_buf_size(8 * shared.router.size_limits().metadata_bytes());
     let mut http1 = pin!(builder.serve_connection(TokioIo::new(io), service));
     let mut shutdown = connection.shutdown(Duration::ZERO);
     let mut demoted = pin!(connection.demoted());

@@ -31,11 +31,11 @@ use super::{
     state::ServerState,
     unary::Unary,
 };
+use crate::{call::HttpCaller, dispatch::Dispatch};
 use crate::{
     call::Peer,
     transport::grpc::{
         admission::farewell,
-        config::GrpcConfig,
         http2::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
             ReceivedBody as _, RecvBody, WakeFilter, Windows, server_builder,
@@ -48,7 +48,7 @@ use crate::{
 ///
 /// # Errors
 /// Returns an error if the client does not speak HTTP/2, or if the connection was lost.
-pub(crate) async fn open<I>(config: &GrpcConfig, io: I) -> io::Result<Opened<I>>
+pub(crate) async fn open<I>(shared: &ServerState, io: I) -> io::Result<Opened<I>>
 where
     I: AsyncRead + AsyncWrite + Unpin,
 {
@@ -56,7 +56,8 @@ where
     let drains = Arc::default();
     let (io, returned) = ReturnOnDrop::new(io);
     let io = Metered::new(DelayedPingAck::new(io, &drains), &receive_buffer);
-    let handshake = server_builder(config).handshake(Gather::new(io, &receive_buffer));
+    let handshake = server_builder(&shared.config, shared.router.size_limits())
+        .handshake(Gather::new(io, &receive_buffer));
     let h2 = handshake.await.map_err(io::Error::other)?;
     Ok(Opened {
         h2,
@@ -78,8 +79,12 @@ pub(crate) struct Opened<I> {
 }
 
 /// Serves the calls of a connection until the client closes the connection or stops responding, or until the server has drained it.
-pub(crate) async fn serve<I>(shared: &Arc<ServerState>, opened: Opened<I>, peer: Peer)
-where
+pub(crate) async fn serve<I>(
+    shared: &Arc<ServerState>,
+    opened: Opened<I>,
+    peer: Peer,
+    socket: HttpCaller,
+) where
     I: AsyncRead + AsyncWrite + Unpin,
 {
     let Opened {
@@ -88,7 +93,7 @@ where
         drains,
         returned,
     } = opened;
-    let is_responding = serve_calls(shared, h2, &receive_buffer, &drains, peer).await;
+    let is_responding = serve_calls(shared, h2, &receive_buffer, &drains, peer, socket).await;
     if let Ok(io) = returned.await
         && is_responding
     {
@@ -103,6 +108,7 @@ async fn serve_calls<I>(
     receive_buffer: &Arc<ReceiveBuffer>,
     drains: &AtomicBool,
     peer: Peer,
+    socket: HttpCaller,
 ) -> bool
 where
     I: AsyncRead + AsyncWrite + Unpin,
@@ -114,7 +120,7 @@ where
             receive_buffer,
         ))
     });
-    let (connection, _presence) = ConnectionContext::new(shared, peer);
+    let (connection, _presence) = ConnectionContext::new(shared, peer, socket);
     let mut shutdown = connection.shutdown(NEXT_CALL_TIMEOUT);
     let mut demoted = pin!(connection.demoted());
     let mut is_demoted = false;
@@ -301,10 +307,19 @@ mod tests {
         let (here, there) = duplex(1 << 16);
         let own_wakes = Arc::new(AtomicUsize::new(0));
         let mut server = Box::pin(async move {
-            let (options, config) = (MessageOptions::default(), GrpcConfig::default());
+            let (options, config) = (
+                MessageOptions::default(),
+                crate::transport::grpc::GrpcConfig::default(),
+            );
             let state = ServerState::new(Router::new(), options, HashMap::new(), config);
-            let opened = open(&config, there).await.unwrap();
-            serve(&Arc::new(state), opened, Peer::Unknown).await;
+            let opened = open(&state, there).await.unwrap();
+            serve(
+                &Arc::new(state),
+                opened,
+                Peer::Unknown,
+                HttpCaller::default(),
+            )
+            .await;
         });
         let (wakes, counted) = (Arc::new(AtomicUsize::new(0)), Arc::clone(&own_wakes));
         tokio::spawn(poll_fn(move |cx| {

@@ -1,6 +1,7 @@
 //! The gRPC server: accepts connections, serves HTTP/2 and HTTP/1.1 on them, and passes calls to a router.
 
 mod call;
+mod caller;
 #[cfg(feature = "grpc-connect")]
 mod connect;
 mod connection;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tonic::body::Body;
 use tower::{BoxError, Service};
 
+use super::caller::of_extensions;
 use super::{connection::ConnectionContext, state::ServerState, tower::peer};
 use crate::dispatch::BoxFuture;
 
@@ -38,6 +39,10 @@ fn answer(
     shared: &Arc<ServerState>,
     request: http::Request<Body>,
 ) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
-    let context = ConnectionContext::of_request(shared, peer(request.extensions()));
+    let context = ConnectionContext::of_request(
+        shared,
+        peer(request.extensions()),
+        of_extensions(request.extensions()),
+    );
     Box::pin(async move { Ok(context.answer(None, request).await.map(Body::new)) })
 }

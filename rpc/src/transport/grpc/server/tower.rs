@@ -13,10 +13,11 @@ use http_body::Body as HttpBody;
 use tonic::{body::Body as TonicBody, server::NamedService, transport::server::TcpConnectInfo};
 
 use super::call::{MessageOptions, answer};
+use super::caller::{self, Callers};
+use crate::call::Extensions;
 use crate::{
     call::Peer,
     dispatch::{BoxFuture, Dispatch},
-    method::MAX_MESSAGE_BYTES,
     server::{Checked, Server, Service},
     transport::grpc::protocol::encoding::Encoding,
 };
@@ -57,11 +58,11 @@ impl<D: Dispatch + Clone> GrpcService<D> {
         self
     }
 
-    /// Sets the maximum size of requests. The limit of a method applies if it is lower. The default and the maximum is
-    /// [`MAX_MESSAGE_BYTES`].
+    /// Sets the maximum size of requests. The limit of a method applies if it is lower. By default, the
+    /// [limits](Dispatch::size_limits) of the dispatch apply. A higher value also applies to responses.
     #[must_use]
     pub fn max_message_bytes(mut self, max: usize) -> Self {
-        Arc::make_mut(&mut self.options).set_max_message_bytes(max.min(MAX_MESSAGE_BYTES));
+        Arc::make_mut(&mut self.options).set_max_message_bytes(max);
         self
     }
 }
@@ -138,9 +139,13 @@ where
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     let peer = peer(request.extensions());
+    let callers = Callers::new(
+        caller::of_extensions(request.extensions()),
+        Extensions::new(),
+    );
     let request = request.map(TonicBody::new);
     Box::pin(async move {
-        let response = answer(&dispatch, &options, None, peer, None, request).await;
+        let response = answer(&dispatch, &options, None, peer, &callers, None, request).await;
         Ok(response.map(TonicBody::new))
     })
 }

@@ -49,7 +49,14 @@ impl Unary {
             return None;
         }
         let (uri, headers) = (request.uri(), request.headers());
-        let head = Head::read(&*shared.router, &shared.options, uri, headers).ok()?;
+        let head = Head::read(
+            &*shared.router,
+            &shared.options,
+            &connection.callers,
+            uri,
+            headers,
+        )
+        .ok()?;
         if head.method.descriptor()?.shape != Shape::Unary || head.encoding.is_some() {
             return None;
         }
@@ -74,10 +81,10 @@ impl Unary {
             return start(respond_with(Arc::clone(connection), respond, call, answer));
         }
         let request = head.into_request(connection.peer.clone(), Body::one(message));
-        let deadline = request.deadline;
+        let (deadline, sizes) = (request.deadline, request.sizes);
         let started = HandlerFuture::new(router, request).start();
         let reply = move |result| {
-            let response = Reply::plain(method, deadline).with(result);
+            let response = Reply::plain(method, deadline, sizes).with(result);
             response.map(ResponseBody::Router)
         };
         let result = match started {

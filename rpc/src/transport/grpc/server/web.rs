@@ -159,7 +159,7 @@ where
     if request.method() == Method::OPTIONS && asks.is_some() {
         return Incoming::Answered(preflight(origins, origin, request.headers()));
     }
-    let Some(text) = is_text(request.headers().get(CONTENT_TYPE)) else {
+    let Some((text, is_json)) = format(request.headers().get(CONTENT_TYPE)) else {
         return Incoming::Plain(request);
     };
     let Some(page) = origins.admit(request.headers_mut()) else {
@@ -179,7 +179,14 @@ where
     block.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
     // The length refers to the encoded text.
     block.remove(CONTENT_LENGTH);
-    Incoming::Web(WebCall { text, page }, request)
+    Incoming::Web(
+        WebCall {
+            text,
+            is_json,
+            page,
+        },
+        request,
+    )
 }
 
 /// Returns `false` for requests that are certainly plain gRPC.
@@ -204,15 +211,18 @@ fn join_cookies(block: &mut HeaderMap) {
     }
 }
 
-/// Returns `None` if the content type is not gRPC-Web, and otherwise whether it is the text format.
-fn is_text(content_type: Option<&HeaderValue>) -> Option<bool> {
+/// Returns `None` if the content type is not gRPC-Web, and otherwise whether it is the text format and whether it is JSON.
+fn format(content_type: Option<&HeaderValue>) -> Option<(bool, bool)> {
     let rest = content_type?.as_bytes().strip_prefix(PREFIX)?;
     let (text, rest) = match rest.strip_prefix(b"-text") {
         Some(rest) => (true, rest),
         None => (false, rest),
     };
-    let rest = rest.strip_prefix(b"+proto").unwrap_or(rest);
-    matches!(rest, [] | [b';', ..]).then_some(text)
+    let json = rest.strip_prefix(b"+json");
+    let rest = json
+        .or_else(|| rest.strip_prefix(b"+proto"))
+        .unwrap_or(rest);
+    matches!(rest, [] | [b';', ..]).then_some((text, json.is_some()))
 }
 
 fn bare(status: StatusCode) -> Response<()> {
@@ -244,6 +254,7 @@ fn preflight(origins: &Origins, origin: Option<HeaderValue>, asked: &HeaderMap) 
 /// A gRPC-Web call.
 pub(crate) struct WebCall {
     text: bool,
+    pub(crate) is_json: bool,
     page: Page,
 }
 
@@ -258,10 +269,11 @@ impl WebCall {
         });
         let block = response.headers_mut();
         if grpc {
-            let name = if self.text {
-                "application/grpc-web-text+proto"
-            } else {
-                "application/grpc-web+proto"
+            let name = match (self.text, self.is_json) {
+                (false, false) => "application/grpc-web+proto",
+                (false, true) => "application/grpc-web+json",
+                (true, false) => "application/grpc-web-text+proto",
+                (true, true) => "application/grpc-web-text+json",
             };
             block.insert(CONTENT_TYPE, HeaderValue::from_static(name));
         }
@@ -345,7 +357,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for WebBody<B> {
 }
 
 /// Encodes trailers as a frame: a flag, the length, and the header lines as in HTTP/1.1.
-fn trailers_frame(trailers: &HeaderMap) -> Bytes {
+pub(super) fn trailers_frame(trailers: &HeaderMap) -> Bytes {
     let mut lines = BytesMut::new();
     for (name, value) in trailers {
         lines.put_slice(name.as_str().as_bytes());
@@ -466,10 +478,11 @@ mod tests {
             ("application/grpc-web-text+proto; charset=x", Some(true)),
             ("application/grpc", None),
             ("application/grpc-websocket", None),
-            ("application/grpc-web+json", None),
+            ("application/grpc-web+json", Some(false)),
+            ("application/grpc-web+xml", None),
         ] {
             assert_eq!(
-                is_text(Some(&HeaderValue::from_static(value))),
+                format(Some(&HeaderValue::from_static(value))).map(|(text, _)| text),
                 text,
                 "{value}"
             );

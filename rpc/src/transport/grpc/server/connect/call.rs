@@ -3,18 +3,23 @@
 use std::{error::Error as StdError, pin::pin};
 
 use bytes::Bytes;
+use http::header::VARY;
 use http::{
     HeaderValue, Method, StatusCode,
     header::{ALLOW, CONTENT_TYPE},
 };
 use http_body::Body as HttpBody;
+use http_body_util::Full;
+use tonic::body::Body as TonicBody;
 
+use super::get;
 use super::{
     format::Format,
     request::{Messages, translate},
     response::ConnectBody,
     schema::ConnectProtocol,
 };
+use crate::transport::grpc::server::caller::Callers;
 use crate::{
     call::{Body, Expiry, Peer, Request},
     code::Code,
@@ -47,6 +52,7 @@ pub(crate) struct Server<'a> {
     pub(crate) options: &'a MessageOptions,
     pub(crate) accounts: &'a ClientAccounts,
     pub(crate) peer: &'a Peer,
+    pub(crate) callers: &'a Callers,
 }
 
 impl Server<'_> {
@@ -66,7 +72,12 @@ impl Server<'_> {
                 &Status::permission_denied("pages of this origin may not call the server"),
             );
         };
-        let format = Format::of(request.headers());
+        let query = request
+            .uri()
+            .query()
+            .filter(|_| request.method() == Method::GET);
+        let is_get = query.is_some();
+        let format = query.map_or_else(|| Format::of(request.headers()), get::format);
         let is_head = request.method() == Method::HEAD;
         let mut not_found = None;
         if format.is_none() || request.method() != Method::POST {
@@ -74,29 +85,70 @@ impl Server<'_> {
         }
         let mut response = match (not_found, format) {
             (Some(status), _) => ConnectBody::error(StatusCode::NOT_FOUND, &status),
-            _ if request.method() != Method::POST => {
-                let status = Status::unknown("call a method with POST /package.Service/Method");
-                let mut response = ConnectBody::error(StatusCode::METHOD_NOT_ALLOWED, &status);
-                response
-                    .headers_mut()
-                    .insert(ALLOW, HeaderValue::from_static("POST"));
-                response
+            (_, Some(format)) if is_get => {
+                self.unless(refused, format, self.get(format, request))
+                    .await
             }
+            _ if is_get => ConnectBody::error(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                &Status::unknown("the query needs encoding=json or encoding=proto"),
+            ),
+            _ if request.method() != Method::POST => only_post(),
             (_, None) => wrong_content_type(false),
             (_, Some(format)) => {
-                let answered = tokio::select! {
-                    biased;
-                    status = refused => Err(status),
-                    answered = self.call(format, request) => answered,
-                };
-                answered.unwrap_or_else(|status| ConnectBody::failed(format, &status))
+                self.unless(refused, format, self.call(format, request))
+                    .await
             }
         };
+        if is_get {
+            response
+                .headers_mut()
+                .append(VARY, HeaderValue::from_static("accept-encoding"));
+        }
         if is_head {
             *response.body_mut() = ConnectBody::default();
         }
         page.write(response.headers_mut());
         response
+    }
+
+    /// Answers a call of gRPC-Web with JSON, whose origin was admitted.
+    pub(crate) async fn answer_web(
+        self,
+        request: http::Request<TonicBody>,
+        refused: impl Future<Output = Status>,
+    ) -> http::Response<ConnectBody> {
+        self.unless(refused, Format::WEB, self.call(Format::WEB, request))
+            .await
+    }
+
+    async fn unless(
+        &self,
+        refused: impl Future<Output = Status>,
+        format: Format,
+        call: impl Future<Output = Result<http::Response<ConnectBody>>>,
+    ) -> http::Response<ConnectBody> {
+        let answered = tokio::select! {
+            biased;
+            status = refused => Err(status),
+            answered = call => answered,
+        };
+        answered.unwrap_or_else(|status| self.failed(format, &status))
+    }
+
+    fn failed(&self, format: Format, status: &Status) -> http::Response<ConnectBody> {
+        ConnectBody::failed(format, status, self.router.size_limits())
+    }
+
+    async fn get<B>(
+        &self,
+        format: Format,
+        request: http::Request<B>,
+    ) -> Result<http::Response<ConnectBody>> {
+        let (mut parts, _) = request.into_parts();
+        let body = TonicBody::new(Full::new(get::take_message(&mut parts)?));
+        self.call(format, http::Request::from_parts(parts, body))
+            .await
     }
 
     async fn call<B>(
@@ -114,8 +166,14 @@ impl Server<'_> {
             .remove(format.accept_encoding())
             .or_else(|| parts.headers.get(format.content_encoding()).cloned());
         translate(&mut parts.headers, format)?;
-        let head = Head::read(self.router, self.options, &parts.uri, &parts.headers)
-            .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
+        let head = Head::read(
+            self.router,
+            self.options,
+            self.callers,
+            &parts.uri,
+            &parts.headers,
+        )
+        .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
         let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
         let mut request = head.into_request(self.peer.clone(), Body::empty());
         request.set_extension(parts.extensions);
@@ -133,7 +191,10 @@ impl Server<'_> {
                     .map(|it| it.is_client_streaming() || it.is_server_streaming())
             });
         let json = match described {
-            _ if is_stream == Some(!format.is_stream) => {
+            _ if parts.method == Method::GET && !described.as_ref().is_ok_and(get::allows) => {
+                return self.reject(request, only_post()).await;
+            }
+            _ if !format.is_web && is_stream == Some(!format.is_stream) => {
                 return self
                     .reject(request, wrong_content_type(!format.is_stream))
                     .await;
@@ -143,9 +204,7 @@ impl Server<'_> {
             // The router reports the unknown method.
             Err(_) if self.is_unknown(request.method.path()) => None,
             Err(status) => {
-                return self
-                    .reject(request, ConnectBody::failed(format, &status))
-                    .await;
+                return self.reject(request, self.failed(format, &status)).await;
             }
         };
 
@@ -163,9 +222,11 @@ impl Server<'_> {
         request.body = Body::stream(Messages {
             inbound,
             unframed: (!format.is_stream).then(Vec::new),
-            json: json
-                .as_ref()
-                .map(|method| Transcoder::new(method.input()).ignore_unknown(true)),
+            json: json.as_ref().map(|method| {
+                Transcoder::new(method.input())
+                    .ignore_unknown(true)
+                    .max_message_bytes(limit_bytes)
+            }),
             limit_bytes,
         });
         let json = json.map(|method| Transcoder::new(method.output()));
@@ -173,10 +234,12 @@ impl Server<'_> {
             json,
             self.options.response_encoding(accepted.as_ref()),
             request.deadline,
+            request.sizes,
         );
         match dispatched(self.router, request).await {
             Err(status)
-                if known.is_none()
+                if !format.is_web
+                    && known.is_none()
                     && is_refusal(&status)
                     && status.code() == Code::Unimplemented =>
             {
@@ -230,6 +293,18 @@ fn is_refusal(status: &Status) -> bool {
     let upstream =
         std::error::Error::source(status).and_then(|source| source.downcast_ref::<Status>());
     !status.was_accepted() || upstream.is_some_and(|status| !status.was_accepted())
+}
+
+fn only_post() -> http::Response<ConnectBody> {
+    let status = Status::unknown(
+        "call a method with POST /package.Service/Method; GET needs a query, and a unary method \
+         without side effects",
+    );
+    let mut response = ConnectBody::error(StatusCode::METHOD_NOT_ALLOWED, &status);
+    response
+        .headers_mut()
+        .insert(ALLOW, HeaderValue::from_static("POST"));
+    response
 }
 
 fn wrong_content_type(is_stream: bool) -> http::Response<ConnectBody> {

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
+use crate::size_limits::SizeLimits;
 use crate::{
     code::Code,
     metadata::Metadata,
@@ -12,7 +13,6 @@ use crate::{
         headers::{self, BASE64},
         status::cut,
     },
-    wire::metadata_fits,
 };
 
 /// Returns the JSON of an error.
@@ -22,7 +22,7 @@ pub(super) fn to_json(status: &Status) -> Value {
         Code::Ok => "unknown".to_owned(),
         code => code.name().to_ascii_lowercase(),
     };
-    let mut error = json!({ "code": code, "message": cut(status.message()) });
+    let mut error = json!({ "code": code, "message": cut(status.message(), SizeLimits::new()) });
     if !status.details().is_empty() {
         let details = status.details().iter();
         error["details"] = details
@@ -33,12 +33,16 @@ pub(super) fn to_json(status: &Status) -> Value {
 }
 
 /// Returns the JSON of the last frame of a stream.
-pub(super) fn end_of_stream(error: Option<&Status>, trailers: &Metadata) -> Value {
+pub(super) fn end_of_stream(
+    error: Option<&Status>,
+    trailers: &Metadata,
+    sizes: SizeLimits,
+) -> Value {
     let mut end = json!({});
     if let Some(status) = error {
         end["error"] = to_json(status);
     }
-    let trailers = as_headers(trailers);
+    let trailers = as_headers(trailers, sizes);
     for name in trailers.keys() {
         let values = trailers.get_all(name).iter();
         end["metadata"][name.as_str()] = values.filter_map(|value| value.to_str().ok()).collect();
@@ -47,9 +51,9 @@ pub(super) fn end_of_stream(error: Option<&Status>, trailers: &Metadata) -> Valu
 }
 
 /// Encodes metadata. Metadata over its limit is left out, so that an error still reaches the client.
-pub(super) fn as_headers(metadata: &Metadata) -> HeaderMap {
+pub(super) fn as_headers(metadata: &Metadata, sizes: SizeLimits) -> HeaderMap {
     let mut block = HeaderMap::new();
-    if metadata_fits(metadata) {
+    if sizes.of_responses().allow(metadata) {
         headers::write(metadata, &mut block);
     }
     block

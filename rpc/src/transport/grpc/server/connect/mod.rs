@@ -6,6 +6,7 @@
 mod call;
 mod error;
 mod format;
+mod get;
 mod request;
 mod response;
 mod schema;

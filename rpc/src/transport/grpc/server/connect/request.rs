@@ -15,6 +15,7 @@ use http::{
 use http_body::Body as HttpBody;
 
 use super::format::Format;
+use crate::transport::grpc::protocol::BodyError;
 use crate::{
     call::{BodyStream, check_size},
     status::{Result, Status},
@@ -28,6 +29,9 @@ use crate::{
 
 /// Replaces the headers of the protocol with those of gRPC.
 pub(super) fn translate(block: &mut HeaderMap, format: Format) -> Result<()> {
+    if format.is_web {
+        return Ok(());
+    }
     for name in [GRPC_ENCODING, GRPC_TIMEOUT, EXPECT, PROXY_AUTHORIZATION] {
         block.remove(name);
     }
@@ -85,7 +89,15 @@ where
             None => inbound.poll_message(cx),
         });
         Poll::Ready(next.map(|message| {
-            let message = message.map_err(|error| Requests::<B>::status(inbound.path(), error))?;
+            let message = message.map_err(|error| {
+                let is_cut = matches!(error, BodyError::Cut);
+                let status = Requests::<B>::status(inbound.path(), error);
+                if is_cut {
+                    Status::invalid_argument(status.message())
+                } else {
+                    status
+                }
+            })?;
             let Some(json) = json else {
                 return Ok(message);
             };

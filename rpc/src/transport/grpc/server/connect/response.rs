@@ -21,12 +21,14 @@ use super::{
 use crate::{
     call::{Body, Response, check_size},
     metadata::Metadata,
-    method::MAX_MESSAGE_BYTES,
     server::{panicked, too_many_trailers},
     status::{Result, Status},
     transcode::Transcoder,
     transport::grpc::protocol::encoding::{Encoding, MIN_COMPRESSED_BYTES},
-    wire::metadata_fits,
+};
+use crate::{
+    size_limits::SizeLimits,
+    transport::grpc::{protocol::status as grpc_status, server::web::trailers_frame},
 };
 
 /// Body of a response.
@@ -39,6 +41,8 @@ pub(crate) struct ConnectBody {
     json: Option<Transcoder>,
     encoding: Option<Encoding>,
     deadline: Option<Instant>,
+    sizes: SizeLimits,
+    is_web: bool,
 }
 
 impl ConnectBody {
@@ -46,6 +50,7 @@ impl ConnectBody {
         json: Option<Transcoder>,
         encoding: Option<Encoding>,
         deadline: Option<Instant>,
+        sizes: SizeLimits,
     ) -> Self {
         Self {
             chunk: Vec::new(),
@@ -53,6 +58,8 @@ impl ConnectBody {
             json,
             encoding,
             deadline,
+            sizes,
+            is_web: false,
         }
     }
 
@@ -62,8 +69,8 @@ impl ConnectBody {
         format: Format,
         response: Response,
     ) -> http::Response<Self> {
-        self.messages = Some(response.body);
-        let mut head = as_headers(&response.metadata);
+        (self.messages, self.is_web) = (Some(response.body), format.is_web);
+        let mut head = as_headers(&response.metadata, self.sizes);
         // Only the protocol may describe the body.
         for name in [CONTENT_ENCODING, format.content_encoding()] {
             head.remove(name);
@@ -71,7 +78,7 @@ impl ConnectBody {
         if !format.is_stream
             && let Err(status) = self.read_one(&mut head).await
         {
-            let mut response = Self::failed(format, &status);
+            let mut response = Self::failed(format, &status, self.sizes);
             response.headers_mut().extend(head);
             return response;
         }
@@ -85,11 +92,21 @@ impl ConnectBody {
     }
 
     /// Returns the response to a call that has failed.
-    pub(super) fn failed(format: Format, status: &Status) -> http::Response<Self> {
+    pub(super) fn failed(
+        format: Format,
+        status: &Status,
+        sizes: SizeLimits,
+    ) -> http::Response<Self> {
         if !format.is_stream {
-            return Self::error(http_status(status.code()), status);
+            let mut response = Self::error(http_status(status.code()), status);
+            put_trailers(status.metadata(), sizes, response.headers_mut());
+            return response;
         }
-        let mut body = Self::default();
+        let mut body = Self {
+            sizes,
+            is_web: format.is_web,
+            ..Self::default()
+        };
         body.end(Some(status), status.metadata());
         body.with_head(format, HeaderMap::new())
     }
@@ -100,15 +117,7 @@ impl ConnectBody {
             chunk: to_json(status).to_string().into(),
             ..Self::default()
         };
-        let mut head = HeaderMap::new();
-        put_trailers(status.metadata(), &mut head);
-        let mut response = body.with_head(
-            Format {
-                is_stream: false,
-                is_json: true,
-            },
-            head,
-        );
+        let mut response = body.with_head(Format::JSON, HeaderMap::new());
         *response.status_mut() = http_status;
         response
     }
@@ -151,7 +160,7 @@ impl ConnectBody {
                 "the method did not return exactly one message; call it as a stream",
             ));
         };
-        put_trailers(&trailers, head);
+        put_trailers(&trailers, self.sizes, head);
         self.encoding = self.encoding.filter(|_| flags == COMPRESSED);
         (self.chunk, self.messages) = (message.into(), None);
         Ok(())
@@ -164,10 +173,11 @@ impl ConnectBody {
         let polled = polled.map_err(|_| panicked())?;
         polled.map(|next| {
             let Some(mut message) = next.transpose()? else {
-                let trailers = Some(messages.take_trailers()).filter(metadata_fits);
+                let trailers =
+                    Some(messages.take_trailers()).filter(|it| self.sizes.of_responses().allow(it));
                 return trailers.map(Next::End).ok_or_else(too_many_trailers);
             };
-            check_size(message.len(), MAX_MESSAGE_BYTES, "the response")?;
+            check_size(message.len(), self.sizes.message_bytes(), "the response")?;
             if let Some(json) = &self.json {
                 message = json.to_json(message)?.into();
             }
@@ -187,9 +197,23 @@ impl ConnectBody {
 
     fn end(&mut self, error: Option<&Status>, trailers: &Metadata) {
         self.messages = None;
+        if self.is_web {
+            let mut block = HeaderMap::new();
+            match error {
+                Some(status) => grpc_status::write_within(
+                    &status.clone().with_accepted(),
+                    self.sizes,
+                    &mut block,
+                ),
+                None => block = grpc_status::ok(trailers),
+            }
+            return self.chunk.put(trailers_frame(&block));
+        }
         self.put_frame(
             END_OF_STREAM,
-            end_of_stream(error, trailers).to_string().as_bytes(),
+            end_of_stream(error, trailers, self.sizes)
+                .to_string()
+                .as_bytes(),
         );
     }
 
@@ -218,8 +242,8 @@ enum Next {
 }
 
 /// Adds trailing metadata to the headers of a unary response.
-fn put_trailers(trailers: &Metadata, head: &mut HeaderMap) {
-    for (name, value) in &as_headers(trailers) {
+fn put_trailers(trailers: &Metadata, sizes: SizeLimits, head: &mut HeaderMap) {
+    for (name, value) in &as_headers(trailers, sizes) {
         if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
             head.append(name, value.clone());
         }

@@ -1,0 +1,32 @@
+//! [`HttpCaller`]: the properties of a caller that are neither its identity nor metadata.
+
+use std::net::SocketAddr;
+
+use super::context::Context;
+
+/// Properties of a caller that uses gRPC, gRPC-Web or Connect.
+///
+/// Handlers get them from [`Context::http_caller`], and layers from `request.extension()`.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct HttpCaller {
+    /// Address of the client or of the last proxy, also if the client has a certificate. In axum,
+    /// read its `ConnectInfo` with [`Context::http_extension`] instead.
+    pub address: Option<SocketAddr>,
+    /// The header `:authority` or `host`. The caller chooses this value.
+    pub authority: Option<String>,
+    /// The header `user-agent`. The caller chooses this value.
+    pub user_agent: Option<String>,
+    /// User, group and process of the client of a Unix socket, according to the operating system.
+    #[cfg(unix)]
+    pub unix_credentials: Option<tokio::net::unix::UCred>,
+}
+
+impl Context {
+    /// Returns the address, the authority, the user agent and the Unix credentials of the caller.
+    /// Calls over iroh and in memory have none.
+    #[must_use]
+    pub fn http_caller(&self) -> Option<&HttpCaller> {
+        self.extension()
+    }
+}

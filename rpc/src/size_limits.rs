@@ -1,0 +1,146 @@
+//! [`SizeLimits`]: the sizes of messages and metadata that one side of a call allows.
+
+/// Default limit for a message in each direction, on every transport: 10 MiB. A larger message is
+/// rejected with `RESOURCE_EXHAUSTED`. [`SizeLimits`] raises the limit.
+pub const MAX_MESSAGE_BYTES: usize = 10 * 1024 * 1024;
+
+/// Default limit for the metadata in each direction, as counted by
+/// [`Metadata::size_bytes`](crate::Metadata::size_bytes).
+///
+/// gRPC suggests this limit. Metadata of this size in base64 and the headers of the call stay below
+/// 16 KiB, above which other libraries refuse headers.
+pub const MAX_METADATA_BYTES: usize = 8 * 1024;
+
+/// Sizes of messages and metadata that one side sends and receives, on all transports.
+///
+/// A call must be within the limits of both sides. Peers of earlier releases have the defaults.
+///
+/// ```no_run
+/// # async fn run(router: blixard_rpc::Router) -> blixard_rpc::Result<()> {
+/// use blixard_rpc::{SizeLimits, connect, serve};
+///
+/// let limits = SizeLimits::new().max_message_bytes(64 << 20);
+/// let server = serve(router).limits(limits).spawn().await?;
+/// let channel = connect(server.ticket()).limits(limits).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// The memory budgets of a server still apply: by default 1000 MiB for all incomplete requests
+/// (`max_inbound_bytes`), and as much for unread responses (`max_unread_bytes`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeLimits {
+    // Narrow, because every request carries a copy.
+    message_bytes: u32,
+    metadata_bytes: u32,
+}
+
+impl SizeLimits {
+    /// The highest limits: messages of 1 GiB, and 128 KiB of metadata.
+    pub const HIGHEST: Self = Self {
+        message_bytes: 1 << 30,
+        metadata_bytes: 128 << 10,
+    };
+
+    /// Returns the defaults: messages of 10 MiB, and 8 KiB of metadata.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            message_bytes: MAX_MESSAGE_BYTES as u32,
+            metadata_bytes: MAX_METADATA_BYTES as u32,
+        }
+    }
+
+    /// Sets the limit for a message. A method with a lower `max_message` keeps its own limit.
+    ///
+    /// Values above 1 GiB, such as `usize::MAX`, select 1 GiB.
+    #[must_use]
+    #[inline]
+    pub const fn max_message_bytes(mut self, max: usize) -> Self {
+        self.message_bytes = at_most(max, Self::HIGHEST.message_bytes);
+        self
+    }
+
+    /// Sets the limit for metadata to the nearest value from 8 KiB to 128 KiB. Responses have at most
+    /// 64 KiB. The limits for the number of entries and for the text of a status grow in proportion.
+    #[must_use]
+    #[inline]
+    pub const fn max_metadata_bytes(mut self, max: usize) -> Self {
+        let max = if max < MAX_METADATA_BYTES {
+            MAX_METADATA_BYTES
+        } else {
+            max
+        };
+        self.metadata_bytes = at_most(max, Self::HIGHEST.metadata_bytes);
+        self
+    }
+
+    /// Returns the limit for a message.
+    #[must_use]
+    #[inline]
+    pub const fn message_bytes(self) -> usize {
+        self.message_bytes as usize
+    }
+
+    /// Returns the limit for metadata.
+    #[must_use]
+    #[inline]
+    pub const fn metadata_bytes(self) -> usize {
+        self.metadata_bytes as usize
+    }
+
+    /// Returns the limits of responses. A client reads their headers before it knows the call.
+    #[inline]
+    pub(crate) const fn of_responses(mut self) -> Self {
+        self.metadata_bytes = at_most(self.metadata_bytes(), 64 << 10);
+        self
+    }
+
+    pub(crate) const fn metadata_entries(self) -> usize {
+        self.metadata_bytes() / 64
+    }
+
+    pub(crate) const fn status_message_bytes(self) -> usize {
+        self.of_responses().metadata_bytes() / 2
+    }
+
+    /// Returns the higher value of each limit.
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self {
+            message_bytes: self.message_bytes.max(other.message_bytes),
+            metadata_bytes: self.metadata_bytes.max(other.metadata_bytes),
+        }
+    }
+}
+
+impl Default for SizeLimits {
+    #[inline]
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+const fn at_most(value: usize, max: u32) -> u32 {
+    if value < max as usize {
+        value as u32
+    } else {
+        max
+    }
+}
+
+/// Returns the remedy for a message above this limit.
+pub(crate) const fn message_advice(limit_bytes: usize) -> &'static str {
+    if limit_bytes < MAX_MESSAGE_BYTES {
+        "send it in parts, as a stream, or raise the limit on both sides (`max_message` of the \
+         method, `max_message_bytes` of a server or a client)"
+    } else if limit_bytes < SizeLimits::HIGHEST.message_bytes() {
+        "send it in parts, as a stream, or raise `max_message_bytes` on both sides (`SizeLimits`, \
+         `--max-message-bytes`)"
+    } else {
+        "`max_message_bytes` cannot be higher, so send it in parts, as a stream"
+    }
+}
+
+/// Remedy for metadata above its limit.
+pub(crate) const METADATA_ADVICE: &str = "send less, or raise `max_metadata_bytes` on both sides \
+    (`SizeLimits`, `--max-metadata-bytes`)";

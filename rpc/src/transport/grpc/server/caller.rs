@@ -1,0 +1,95 @@
+//! [`Callers`]: passes an [`HttpCaller`] to the handlers of a connection.
+
+use std::{any::Any, sync::OnceLock};
+
+use http::{
+    HeaderMap, HeaderValue, Uri,
+    header::{HOST, USER_AGENT},
+};
+use tonic::transport::server as tonic_server;
+
+use crate::{
+    call::{Extensions, HttpCaller, Peer},
+    transport::grpc::protocol::headers::find,
+};
+
+/// Creates the extensions of the calls on one connection.
+pub(crate) struct Callers {
+    socket: HttpCaller,
+    base: Extensions,
+    /// Most clients send the same headers with each call. These calls share the first value.
+    first: OnceLock<(HttpCaller, Extensions)>,
+}
+
+impl Callers {
+    pub(crate) const fn new(socket: HttpCaller, base: Extensions) -> Self {
+        Self {
+            socket,
+            base,
+            first: OnceLock::new(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn extensions(&self, uri: &Uri, block: &HeaderMap) -> Extensions {
+        let header = |name| find(block, name).map(HeaderValue::as_bytes);
+        let authority = uri
+            .authority()
+            .map(|it| it.as_str().as_bytes())
+            .or_else(|| header(&HOST));
+        let user_agent = header(&USER_AGENT);
+        let create = || {
+            let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+            let caller = HttpCaller {
+                authority: authority.map(text),
+                user_agent: user_agent.map(text),
+                ..self.socket
+            };
+            let mut extensions = self.base.clone();
+            extensions.insert(caller.clone());
+            (caller, extensions)
+        };
+        let (first, extensions) = self.first.get_or_init(create);
+        let is_same = first.authority.as_ref().map(String::as_bytes) == authority
+            && first.user_agent.as_ref().map(String::as_bytes) == user_agent;
+        if is_same {
+            extensions.clone()
+        } else {
+            create().1
+        }
+    }
+}
+
+/// Describes the client of an accepted socket.
+#[cfg_attr(
+    not(unix),
+    allow(unused_variables, reason = "only Unix sockets have credentials")
+)]
+pub(super) fn of_socket(io: &dyn Any, peer: &Peer) -> HttpCaller {
+    HttpCaller {
+        address: match peer {
+            Peer::Address(address) => Some(*address),
+            _ => None,
+        },
+        #[cfg(unix)]
+        unix_credentials: io
+            .downcast_ref::<tokio::net::UnixStream>()
+            .and_then(|it| it.peer_cred().ok()),
+        ..HttpCaller::default()
+    }
+}
+
+/// Describes the client of a request that tonic's server has received.
+pub(super) fn of_extensions(extensions: &http::Extensions) -> HttpCaller {
+    let tcp = extensions.get::<tonic_server::TcpConnectInfo>();
+    #[cfg(feature = "grpc-tls")]
+    let tcp = tcp.or_else(|| extensions.get().map(tonic_server::TlsConnectInfo::get_ref));
+    HttpCaller {
+        address: tcp.and_then(|it| it.remote_addr),
+        #[cfg(unix)]
+        unix_credentials: extensions
+            .get::<tonic_server::UdsConnectInfo>()
+            .and_then(|it| it.peer_cred),
+        ..HttpCaller::default()
+    }
+}
