@@ -101,6 +101,6 @@ async fn the_limit_for_messages_can_be_lowered_and_raised() {
         .await;
     user.fails(&format!("{call} @small -max-msg-sz 50"), 2, "limit of 50")
         .await;
-    user.ok(&format!("{call} @large -max-msg-sz 16777216 >/dev/null"))
+    user.ok(&format!("{call} @large -max-msg-sz 33554432 >/dev/null"))
         .await;
 }

@@ -224,10 +224,8 @@ impl<C: Connect> Target<C> {
         }
         full.unclaim();
         let max_calls = C::max_calls(&full.connection).max(1);
-        for number in 1..MAX_CALLS_PER_ADDRESS
-            .div_ceil(max_calls)
-            .min(MAX_CONNECTIONS_PER_ADDRESS)
-        {
+        let allowed = self.config.max_connections.min(MAX_CONNECTIONS_PER_ADDRESS);
+        for number in 1..MAX_CALLS_PER_ADDRESS.div_ceil(max_calls).min(allowed) {
             let entry = self.further(full.peer(), number - 1);
             let lease = match entry.try_acquire() {
                 Some(lease) => Ok(lease),
