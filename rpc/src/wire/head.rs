@@ -9,7 +9,7 @@
 //! }
 //! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; }   // Response and StreamEnd
 //! message StatusHead   { uint32 code = 1; string message = 2; repeated Entry metadata = 3; repeated Detail details = 4; bool not_accepted = 5;
-//!                        optional bytes grpc_details = 6; }
+//!                        optional bytes grpc_details = 6; repeated Entry large_metadata = 7; }   // 7: above the default limit
 //! message Entry        { string key = 1; bytes value = 2; }
 //! message Detail       { string type_url = 1; bytes value = 2; }
 //! ```
@@ -222,7 +222,9 @@ impl StatusHead {
             put_bytes(out, 2, message.as_bytes());
         }
         if sizes.allow_in_status(status.metadata(), status.code()) {
-            put_metadata(out, 3, status.metadata());
+            // Clients with the default limits reject a status that has more in field 3, but they skip field 7.
+            let is_small = SizeLimits::new().allow(status.metadata());
+            put_metadata(out, if is_small { 3 } else { 7 }, status.metadata());
         }
         let mut room_bytes = MAX_STATUS_DETAILS_BYTES;
         for (sent, detail) in status.details().iter().enumerate() {
@@ -268,6 +270,7 @@ impl StatusHead {
         let (mut code, mut message, mut not_accepted) = (0, "", false);
         let mut metadata = Metadata::new();
         let (mut details, mut raw_details) = (Vec::new(), None);
+        let mut is_omitted = false;
         let mut room_bytes = MAX_STATUS_DETAILS_BYTES;
         let mut limits = EntryLimits::new(sizes);
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
@@ -287,6 +290,12 @@ impl StatusHead {
                 }
                 (5, Value::Varint(value)) => not_accepted = value != 0,
                 (6, Value::Bytes(raw)) => raw_details = Some(raw),
+                (7, Value::Bytes(entry)) if !is_omitted => {
+                    is_omitted = limits.add(&mut metadata, entry, Self::WHAT).is_err();
+                    if is_omitted {
+                        metadata = Metadata::new();
+                    }
+                }
                 _ => {}
             }
         }
@@ -469,5 +478,20 @@ mod tests {
             ResponseHead::decode(&out),
             Err(WireError::TooLarge { .. })
         ));
+    }
+
+    #[test]
+    fn a_status_keeps_its_code_if_only_the_server_allows_its_metadata() {
+        let raised = SizeLimits::new().max_metadata_bytes(32 << 10);
+        let mut metadata = Metadata::new();
+        metadata.insert("long", "a".repeat(9000)).unwrap();
+        let status = Status::not_found("gone").with_metadata(metadata.clone());
+        let mut out = BytesMut::new();
+        StatusHead::encode_within(&status, raised, &mut out);
+        for (sizes, expected) in [(raised, metadata), (SizeLimits::new(), Metadata::new())] {
+            let received = StatusHead::decode_within(&out, sizes).unwrap();
+            assert_eq!(received.code(), Code::NotFound);
+            assert_eq!(received.metadata(), &expected);
+        }
     }
 }
