@@ -61,14 +61,44 @@ impl Origins {
         Self(Allowed::Only(origins.map(normalize).collect()))
     }
 
-    /// Checks the origin of a POST request, and joins its cookies. Returns `None` if the page may not call the server.
+    /// Checks the origin of a request, and joins its cookies. Returns `None` if the page may not call the server.
     pub(crate) fn admit(&self, block: &mut HeaderMap) -> Option<Page> {
         join_cookies(block);
         Some(Page(match block.get(ORIGIN) {
             Some(origin) => Some(self.grant(origin.clone())?),
-            // Not a browser, since browsers send an origin with every POST request.
+            // Browsers send an origin with every POST request. `allows_get` checks the others.
             None => None,
         }))
+    }
+
+    /// Returns whether an admitted request may call a method with GET.
+    ///
+    /// Browsers send no origin to the host of the page, and its owner can let that name point to this server. So the host must be an
+    /// address, `localhost` or part of a listed origin.
+    pub(crate) fn allows_get(&self, request: &http::request::Parts) -> bool {
+        let Allowed::Only(origins) = &self.0 else {
+            return true;
+        };
+        let header = |name: &str| request.headers.get(name).map(HeaderValue::as_bytes);
+        if request.headers.contains_key(ORIGIN) {
+            return true;
+        }
+        if header("sec-fetch-site").is_some_and(|site| site == b"cross-site") {
+            return false;
+        }
+        let target = request.uri.authority().cloned();
+        // Browsers always name a host.
+        if target.is_none() && header("host").is_none() {
+            return true;
+        }
+        let target = target.or_else(|| http::uri::Authority::try_from(header("host")?).ok());
+        target.is_some_and(|target| {
+            let host = target.host().trim_matches(['[', ']']);
+            let mut listed = origins.iter().filter_map(|origin| origin.split_once("://"));
+            host == "localhost"
+                || host.parse::<std::net::IpAddr>().is_ok()
+                || listed.any(|(_, name)| target == *name)
+        })
     }
 
     /// Returns the permissions of pages of this origin, or `None` if they may not call the server.
@@ -517,5 +547,29 @@ mod tests {
             trailers_frame(&trailers),
             &b"\x80\0\0\0\x0fgrpc-status:0\r\n"[..]
         );
+    }
+
+    #[test]
+    fn get_without_an_origin_needs_a_host_that_no_stranger_owns() {
+        let listed = Origins::only(["https://app.example"]);
+        for (host, site, is_allowed) in [
+            ("127.0.0.1:80", "none", true),
+            ("[::1]:80", "none", true),
+            ("localhost:80", "same-origin", true),
+            ("app.example", "same-origin", true),
+            ("page.example", "same-origin", false),
+            ("localhost.page.example", "none", false),
+            ("127.0.0.1:80", "cross-site", false),
+        ] {
+            for request in [
+                Request::get("/").header("host", host),
+                Request::get(format!("http://{host}/")),
+            ] {
+                let request = request.header("sec-fetch-site", site).body(()).unwrap();
+                let parts = request.into_parts().0;
+                assert_eq!(listed.allows_get(&parts), is_allowed, "{host} {site}");
+                assert!(Origins::any().allows_get(&parts));
+            }
+        }
     }
 }

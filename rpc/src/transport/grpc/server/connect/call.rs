@@ -161,6 +161,7 @@ impl Server<'_> {
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let (mut parts, body) = request.into_parts();
+        let is_foreign_get = parts.method == Method::GET && !self.origins.allows_get(&parts);
         let accepted = parts
             .headers
             .remove(format.accept_encoding())
@@ -193,6 +194,13 @@ impl Server<'_> {
         let json = match described {
             _ if parts.method == Method::GET && !described.as_ref().is_ok_and(get::allows) => {
                 return self.reject(request, only_post()).await;
+            }
+            _ if is_foreign_get => {
+                let denied = Status::permission_denied(
+                    "GET is not allowed from this page or for this host name: use POST, or list the origin",
+                );
+                let response = ConnectBody::error(StatusCode::FORBIDDEN, &denied);
+                return self.reject(request, response).await;
             }
             _ if !format.is_web && is_stream == Some(!format.is_stream) => {
                 return self
