@@ -72,7 +72,7 @@ impl SizeLimits {
         let fits = self.of_responses().allow(metadata);
         if !fits {
             tracing::warn!(
-                %code,
+                ?code,
                 bytes = metadata.size_bytes(),
                 limit_bytes = self.of_responses().metadata_bytes(),
                 "the metadata of a status was left out: it exceeds `max_metadata_bytes` \
