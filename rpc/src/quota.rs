@@ -10,6 +10,8 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
+use bytes::Bytes;
+
 use crate::call::Standing;
 
 /// A limit that the peers of a server share, for example on its calls or on a part of its memory.
@@ -155,6 +157,29 @@ impl Charge {
         }
         self.amount = amount;
         Ok(())
+    }
+
+    /// Moves the charge to a message, which then counts until its last clone is dropped.
+    ///
+    /// A forwarded message waits in the queue of another connection, where no handler limits it.
+    ///
+    /// # Errors
+    /// Returns the limit if the quota has no room for the whole message.
+    pub(crate) fn move_to(&mut self, message: Bytes) -> Result<Bytes, Exceeded> {
+        struct Charged {
+            message: Bytes,
+            _charge: Charge,
+        }
+
+        impl AsRef<[u8]> for Charged {
+            fn as_ref(&self) -> &[u8] {
+                &self.message
+            }
+        }
+
+        self.set(message.len())?;
+        let _charge = std::mem::replace(self, Self::new(Arc::clone(&self.account)));
+        Ok(Bytes::from_owner(Charged { message, _charge }))
     }
 }
 

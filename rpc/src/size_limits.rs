@@ -27,7 +27,8 @@ pub const MAX_METADATA_BYTES: usize = 8 * 1024;
 /// ```
 ///
 /// The memory budgets of a server still apply: by default 1000 MiB for all incomplete requests
-/// (`max_inbound_bytes`), and as much for unread responses (`max_unread_bytes`).
+/// (`max_inbound_bytes`), and as much for unread responses (`max_unread_bytes`). Raise them too for
+/// messages near that size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeLimits {
     // Narrow, because every request carries a copy.

@@ -55,6 +55,9 @@ def grpcio():
         long = [it for it in context.invocation_metadata() if it.key.startswith("x-")]
         context.set_compression(grpc.Compression.Deflate)
         context.set_trailing_metadata(long)
+        if request == b"details":
+            context.set_trailing_metadata([("grpc-status-details-bin", b"d" * 45_000)])
+            context.abort(grpc.StatusCode.NOT_FOUND, "long details")
         if not request:
             context.abort(grpc.StatusCode.NOT_FOUND, "trace " * 3_000)
         context.send_initial_metadata(long)
@@ -67,6 +70,8 @@ def grpcio():
         for compression in grpc.Compression:
             answer, call = method.with_call(b"tea" * 999, metadata=long, compression=compression)
             results.append((answer, call.initial_metadata(), call.trailing_metadata()))
+        details = method.future(b"details").exception().trailing_metadata()
+        results.append(details)
         failed = method.future(b"", metadata=long).exception()
         return failed.code(), failed.details(), failed.trailing_metadata(), results
 

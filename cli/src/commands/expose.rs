@@ -6,7 +6,7 @@ use blixard_rpc::{
     Dispatch, Layer, Peer, Reach, Router, Status,
     call::{Request, Response, Standing},
     serve,
-    transport::iroh::{EndpointId, RelayUrl},
+    transport::iroh::{EndpointId, IrohServer, RelayUrl},
 };
 use clap::Args;
 use serde_json::json;
@@ -15,7 +15,7 @@ use crate::{
     error::{Error, Result},
     output::Output,
     session::signals,
-    target::{Address, TargetArgs, parse_key, parse_relay},
+    target::{Address, BufferArgs, TargetArgs, parse_key, parse_relay},
     upstream::{self, RareWarning},
 };
 
@@ -33,6 +33,8 @@ use crate::{
 pub(crate) struct Expose {
     #[command(flatten)]
     target: TargetArgs,
+    #[command(flatten)]
+    buffer: BufferArgs,
     /// Accept only callers with these public keys, as `blixard key show` prints them [default: everyone with the ticket]
     #[arg(long, value_name = "KEY", num_args = 1.., value_delimiter = ',', value_parser = parse_key)]
     allow: Vec<EndpointId>,
@@ -64,8 +66,14 @@ impl Expose {
             .fallback(upstream::logged(remote.channel()))
             .layer(Admit(Arc::new(callers)));
         let network = self.target.network(&credentials)?.reach(self.reach());
+        let max_bytes = self.buffer.max_buffer_bytes;
         let mut server = serve(router)
             .limits(self.target.sizes.of_tunnel())
+            .iroh_with(move |it| {
+                IrohServer::new(it)
+                    .max_inbound_bytes(max_bytes)
+                    .max_unread_bytes(max_bytes)
+            })
             .network(network);
         if let Some(path) = &credentials.key_file {
             server = server.key_file(path);

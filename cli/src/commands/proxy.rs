@@ -18,7 +18,7 @@ use crate::{
     output::Output,
     schema::{SchemaArgs, SchemaCache},
     session::signals,
-    target::{Remote, TargetArgs, Transport},
+    target::{BufferArgs, Remote, TargetArgs, Transport},
     upstream,
 };
 
@@ -32,6 +32,8 @@ use crate::{
 pub(crate) struct Proxy {
     #[command(flatten)]
     target: TargetArgs,
+    #[command(flatten)]
+    buffer: BufferArgs,
     /// TCP address, or only its port; port 0 selects a free port
     #[arg(short, long, value_name = "ADDRESS", default_value = "127.0.0.1:50051", value_parser = parse_address)]
     listen: SocketAddr,
@@ -64,9 +66,11 @@ impl Proxy {
         // Stock clients put all their streams on one connection.
         let config = GrpcConfig {
             max_calls_per_connection: 16_384,
+            max_inbound_bytes: self.buffer.max_buffer_bytes,
             ..GrpcConfig::default()
         };
         let server = GrpcServer::with_config(router, config)
+            .max_unread_bytes(self.buffer.max_buffer_bytes)
             .web(origins)
             .connect_protocol_with(move || schema.clone().get());
         let server = server

@@ -14,3 +14,4 @@ pub(crate) use self::{
     remote::{Remote, TargetArgs, Transport, path_of},
     saved::{Saved, Targets},
 };
+pub(crate) use sizes::BufferArgs;

@@ -15,6 +15,13 @@ pub(crate) struct SizeArgs {
     max_metadata_bytes: Option<usize>,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct BufferArgs {
+    /// Limit for the memory of all waiting requests, and for that of all unread responses
+    #[arg(long, value_name = "SIZE", default_value = "4GiB", value_parser = buffer, help_heading = "Connection")]
+    pub(crate) max_buffer_bytes: usize,
+}
+
 impl SizeArgs {
     /// Returns the limits of a command that makes calls.
     pub(crate) fn of_client(&self) -> SizeLimits {
@@ -37,6 +44,12 @@ impl SizeArgs {
                     .unwrap_or_else(|| default.metadata_bytes()),
             )
     }
+}
+
+fn buffer(text: &str) -> Result<usize, &'static str> {
+    let bytes = crate::size::parse(text).filter(|bytes| *bytes >= 1 << 20);
+    let bytes = bytes.ok_or("expected a size of at least 1MiB, such as 8GiB")?;
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 fn message(text: &str) -> Result<usize, &'static str> {

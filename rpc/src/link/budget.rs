@@ -348,7 +348,7 @@ impl fmt::Debug for Inner {
 pub(super) fn inbound_exceeded(Exceeded(limit): Exceeded) -> Status {
     Status::resource_exhausted(format!(
         "the server has no room for another large message of this peer: all peers share {limit} bytes for incomplete messages \
-         (`IrohServer::max_inbound_bytes`)"
+         (`IrohServer::max_inbound_bytes`, `--max-buffer-bytes` of a tunnel)"
     ))
 }
 
@@ -356,7 +356,7 @@ pub(super) fn inbound_exceeded(Exceeded(limit): Exceeded) -> Status {
 pub(super) fn unread_exceeded(Exceeded(limit): Exceeded) -> Status {
     Status::resource_exhausted(format!(
         "the response was discarded, because its client did not read it in time: unread responses use as many of {limit} bytes as this \
-         client may use (`IrohServer::max_unread_bytes`)"
+         client may use (`IrohServer::max_unread_bytes`, `--max-buffer-bytes` of a tunnel)"
     ))
 }
 

@@ -92,13 +92,14 @@
 //! # Limits
 //! The limits are the same in both codecs, so that the outcome of a call does not depend on its transport:
 //!
-//! - The size limit of a message applies to its content. The limit is 10 MiB, or `max_message` of the method. The bytes that an encoding or
+//! - The size limit of a message applies to its content. The limit is 10 MiB, unless [`SizeLimits`](crate::SizeLimits)
+//!   or `max_message` of the method change it. The bytes that an encoding or
 //!   a transport adds do not count, up to a 128th of the limit. A message that consists of a single string or of bytes is measured by the
 //!   length of its content, and any other message by the shorter of its encodings. Close to the limit, a list of many small values can be
 //!   too long in only one of the codecs: a small number takes one byte in postcard and two in protobuf, and an absent field takes one byte
 //!   in postcard and none in protobuf. Send such a list as a stream.
 //! - Decoding is limited by a [`Budget`](proto::Budget) to [`MAX_DEPTH`](proto::MAX_DEPTH) levels and to
-//!   [`MAX_MEMORY_BYTES`](proto::MAX_MEMORY_BYTES) of memory, regardless of the length of the message. A list of wide structs of which few
+//!   [`MAX_MEMORY_BYTES`](proto::MAX_MEMORY_BYTES) of memory, or nine times the length of a longer message. A list of wide structs of which few
 //!   fields are set is therefore accepted. The memory that messages use beyond [`MEMORY_FACTOR`](proto::MEMORY_FACTOR) times their length
 //!   is limited to [`MAX_UNFOLDED_BYTES`](proto::MAX_UNFOLDED_BYTES) for the whole process.
 //!

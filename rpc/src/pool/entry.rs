@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicUsize;
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -42,6 +42,8 @@ pub(super) struct Entry<C: Connect> {
     streams: AtomicUsize,
     /// Whether the program has ended its offer to the peer. A late call must not renew it.
     pub(super) is_withdrawn: AtomicBool,
+    /// Next connection to the same address, for the calls that find this one full of streams.
+    pub(super) further: OnceLock<Arc<Self>>,
 }
 
 struct State<K> {
@@ -95,6 +97,7 @@ impl<C: Connect> Entry<C> {
             peer,
             connect,
             config,
+            further: OnceLock::new(),
             state: Mutex::new(State {
                 slot: Slot::new(Instant::now()),
                 task: None,
@@ -196,6 +199,11 @@ impl<C: Connect> Entry<C> {
         self.is_withdrawn
             .store(self.connect.stays_connected(), Ordering::Relaxed);
         self.evict();
+    }
+
+    /// Returns the entries of all connections to the address, beginning with this one.
+    pub(super) fn with_further(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Self>> {
+        std::iter::successors(Some(self), |entry| entry.further.get())
     }
 
     /// Removes the connection from the pool, and closes it unless a call uses it.
@@ -496,8 +504,8 @@ impl<C: Connect> Lease<C> {
         }
     }
 
-    pub(super) fn peer(&self) -> &C::Peer {
-        &self.entry.peer
+    pub(super) const fn entry(&self) -> &Arc<Entry<C>> {
+        &self.entry
     }
 
     /// Records that the call was answered. The connection then counts as useful, even if the server closes it early.

@@ -57,8 +57,6 @@ pub(super) struct Target<C: Connect> {
     admit: Admit,
     events: Arc<Events>,
     addressing: Addressing<C>,
-    /// Further connections to addresses whose first connection is full of streams.
-    further: Mutex<Vec<Arc<Entry<C>>>>,
     /// Limits the retries of calls to this peer.
     pub(super) throttle: Throttle,
     /// Number of request bytes that are buffered for sending calls to this peer again.
@@ -137,7 +135,6 @@ impl<C: Connect> Target<C> {
             admit,
             events,
             addressing,
-            further: Mutex::default(),
             throttle: Throttle::new(),
             kept_bytes: Arc::default(),
         }
@@ -225,13 +222,18 @@ impl<C: Connect> Target<C> {
         full.unclaim();
         let max_calls = C::max_calls(&full.connection).max(1);
         let allowed = self.config.max_connections.min(MAX_CONNECTIONS_PER_ADDRESS);
-        for number in 1..MAX_CALLS_PER_ADDRESS.div_ceil(max_calls).min(allowed) {
-            let entry = self.further(full.peer(), number - 1);
+        let mut entry = Arc::clone(full.entry());
+        for _ in 1..MAX_CALLS_PER_ADDRESS.div_ceil(max_calls).min(allowed) {
+            entry = Arc::clone(
+                entry
+                    .further
+                    .get_or_init(|| self.new_entry(entry.peer.clone())),
+            );
             let lease = match entry.try_acquire() {
                 Some(lease) => Ok(lease),
                 None if entry.is_turned_away() => break,
                 None => {
-                    Arc::new(self.member(entry))
+                    Arc::new(self.member(Arc::clone(&entry)))
                         .connected(method, deadline, recall, (Wait::No, channel))
                         .await
                 }
@@ -245,25 +247,12 @@ impl<C: Connect> Target<C> {
             && let Some(left_out) = FULL.permit()
         {
             tracing::warn!(
-                peer = ?full.peer(), max_calls, left_out,
+                peer = ?entry.peer, max_calls, left_out,
                 "streams fill all connections that the pool can open, so calls may wait: end \
                  streams, or raise the server's limit on the calls of a connection"
             );
         }
         full
-    }
-
-    /// Returns a further entry for an address, and creates it if necessary.
-    fn further(&self, peer: &C::Peer, index: usize) -> Arc<Entry<C>> {
-        let mut further = lock(&self.further);
-        if let Some(entry) = further.iter().filter(|it| it.peer == *peer).nth(index) {
-            return Arc::clone(entry);
-        }
-        // The addresses of a name change.
-        further.retain(|it| it.peer == *peer || Arc::strong_count(it) > 1 || it.is_live());
-        let entry = self.new_entry(peer.clone());
-        further.push(Arc::clone(&entry));
-        entry
     }
 
     fn new_entry(&self, peer: C::Peer) -> Arc<Entry<C>> {
@@ -277,9 +266,11 @@ impl<C: Connect> Target<C> {
 
     /// Returns the entries of all connections.
     pub(super) fn all_entries(&self) -> Vec<Arc<Entry<C>>> {
-        let mut entries = self.entries();
-        entries.extend_from_slice(&lock(&self.further));
-        entries
+        self.entries()
+            .iter()
+            .flat_map(Entry::with_further)
+            .cloned()
+            .collect()
     }
 
     /// Shortens the back-offs for a call that waits.
@@ -316,7 +307,10 @@ impl<C: Connect> Target<C> {
         known.look_up = LookUp::Never;
         let removed = self.replace(&mut known.entries, members);
         drop(known);
-        removed.iter().for_each(|entry| entry.withdraw());
+        removed
+            .iter()
+            .flat_map(Entry::with_further)
+            .for_each(|entry| entry.withdraw());
         self.events.changed.notify_waiters();
     }
 
@@ -332,7 +326,6 @@ impl<C: Connect> Target<C> {
             admit: Box::new(move |has_waiter| (group.admit)(has_waiter)),
             events: Arc::clone(&self.events),
             addressing: Addressing::Single(entry),
-            further: Mutex::default(),
             throttle: Throttle::new(),
             kept_bytes: Arc::clone(&self.kept_bytes),
         }
@@ -556,7 +549,7 @@ impl<C: Connect> Target<C> {
         };
         let entries = known.entries.clone();
         drop(known);
-        for entry in removed {
+        for entry in removed.iter().flat_map(Entry::with_further) {
             entry.evict();
         }
         self.dial_missing(&entries);

@@ -226,13 +226,13 @@ impl StatusHead {
             let is_small = SizeLimits::new().allow(status.metadata());
             put_metadata(out, if is_small { 3 } else { 7 }, status.metadata());
         }
-        let mut room_bytes = MAX_STATUS_DETAILS_BYTES;
+        let mut room_bytes = details_limit_bytes(sizes);
         for (sent, detail) in status.details().iter().enumerate() {
             if !has_room(detail, &mut room_bytes) {
                 tracing::warn!(
                     code = %status.code(),
                     left_out = status.details().len() - sent,
-                    limit_bytes = MAX_STATUS_DETAILS_BYTES,
+                    limit_bytes = details_limit_bytes(sizes),
                     "details of a status were left out: they exceed MAX_STATUS_DETAILS_BYTES; send smaller details, or send them as a message"
                 );
                 break;
@@ -251,14 +251,29 @@ impl StatusHead {
             } else {
                 tracing::warn!(
                     code = %status.code(),
-                    limit_bytes = MAX_STATUS_DETAILS_BYTES,
+                    limit_bytes = details_limit_bytes(sizes),
                     "forwarded details of a status were left out: they exceed MAX_STATUS_DETAILS_BYTES"
                 );
             }
         }
     }
 
-    /// Decodes a status. A message above its limit is truncated, and details above their limit are left out.
+    /// Returns whether the default limits leave nothing out of a status.
+    pub(crate) fn is_small(status: &Status) -> bool {
+        let (sizes, mut room_bytes) = (SizeLimits::new(), MAX_STATUS_DETAILS_BYTES);
+        sizes.allow(status.metadata())
+            && status.message().len() <= sizes.status_message_bytes()
+            && status
+                .details()
+                .iter()
+                .all(|it| has_room(it, &mut room_bytes))
+            && status
+                .raw_details()
+                .is_none_or(|raw| raw.len() <= room_bytes)
+    }
+
+    /// Decodes a status. A message above its limit is truncated. Details and `large_metadata` above
+    /// their limits are left out.
     ///
     /// # Errors
     /// The status is malformed, its metadata exceeds the limits, or its code is OK.
@@ -271,7 +286,7 @@ impl StatusHead {
         let mut metadata = Metadata::new();
         let (mut details, mut raw_details) = (Vec::new(), None);
         let mut is_omitted = false;
-        let mut room_bytes = MAX_STATUS_DETAILS_BYTES;
+        let mut room_bytes = details_limit_bytes(sizes);
         let mut limits = EntryLimits::new(sizes);
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
@@ -291,9 +306,11 @@ impl StatusHead {
                 (5, Value::Varint(value)) => not_accepted = value != 0,
                 (6, Value::Bytes(raw)) => raw_details = Some(raw),
                 (7, Value::Bytes(entry)) if !is_omitted => {
-                    is_omitted = limits.add(&mut metadata, entry, Self::WHAT).is_err();
-                    if is_omitted {
-                        metadata = Metadata::new();
+                    match limits.add(&mut metadata, entry, Self::WHAT) {
+                        Err(WireError::TooLarge { .. }) => {
+                            (is_omitted, metadata) = (true, Metadata::new())
+                        }
+                        added => added?,
                     }
                 }
                 _ => {}
@@ -315,6 +332,11 @@ impl StatusHead {
             status
         })
     }
+}
+
+/// Returns the limit for details. It covers those that a header of gRPC can carry in base64.
+fn details_limit_bytes(sizes: SizeLimits) -> usize {
+    MAX_STATUS_DETAILS_BYTES.max(sizes.of_responses().metadata_bytes() / 4 * 3)
 }
 
 fn decode_detail(mut bytes: &[u8]) -> Result<Detail, WireError> {

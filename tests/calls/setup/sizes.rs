@@ -1,11 +1,16 @@
 //! Raised limits on all transports, and further connections for streams.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use blixard_harness::{folder::Folder, net::soon};
 use blixard_rpc::{
-    CallOptions, Channel, Code, Context, Memory, ResponseMetadata, Result, Router, SizeLimits,
-    Status, Streaming, connect, iroh_service,
+    CallOptions, Channel, Code, Context, Dispatch, Group, Memory, ResponseMetadata, Result, Router,
+    SizeLimits, Status, Streaming,
+    call::{Body, Request, Response},
+    connect, iroh_service,
     runner::ServerConfig,
     serve,
     setup::Serving,
@@ -213,6 +218,68 @@ async fn streams_overflow_to_further_connections_and_unary_calls_do_not() -> Res
             soon(client.give(0)).await?;
             assert_eq!(server.peers().sessions().len(), 6);
         }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_removed_member_loses_its_further_connections() -> Result<()> {
+    let mut config = AcceptConfig::default();
+    config.connection.max_calls = 8;
+    let server = serve(BulkServer::new(()))
+        .bind("127.0.0.1:0")
+        .iroh_with(move |it| IrohServer::with_config(it, config))
+        .spawn()
+        .await?;
+    let group = Group::connect([server.ticket()]).await?;
+    let client = BulkClient::new(group.channel());
+    drop(soon(try_join_all((0..20).map(|_| client.idle()))).await?);
+    assert!(server.peers().sessions().len() > 1);
+    group.set([""; 0])?;
+    soon(async {
+        while !server.peers().sessions().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    Ok(())
+}
+
+/// Keeps requests, as the queue of a slow upstream does.
+#[derive(Clone, Default)]
+struct Queue(Arc<Mutex<Vec<Bytes>>>);
+
+impl Dispatch for Queue {
+    async fn dispatch(&self, mut request: Request) -> Result<Response> {
+        while let Some(message) = request.body.next().await {
+            self.0.lock().unwrap().push(message?);
+        }
+        Ok(Response::new(Body::one(Bytes::new())))
+    }
+}
+
+#[tokio::test]
+async fn forwarded_requests_count_until_they_are_sent() -> Result<()> {
+    let (queue, mut grpc) = (Queue::default(), GrpcConfig::default());
+    grpc.max_inbound_bytes = 5 << 19;
+    let server = serve(Router::new().fallback(queue.clone()))
+        .bind("127.0.0.1:0")
+        .iroh_with(|it| IrohServer::new(it).max_inbound_bytes(5 << 19))
+        .grpc_with("127.0.0.1:0", move |it| GrpcServer::with_config(it, grpc))
+        .spawn()
+        .await?;
+    for target in targets(&server) {
+        let channel = connect(target).await?;
+        let call = async || {
+            let request = Request::by_path("/t.S/Put", Body::one(vec![0; 1 << 20].into()));
+            channel.dispatch(request).await.map(drop)
+        };
+        call().await?;
+        call().await?;
+        let status = call().await.unwrap_err();
+        assert!(status.message().contains("max_inbound_bytes"), "{status}");
+        queue.0.lock().unwrap().clear();
+        call().await?;
     }
     Ok(())
 }

@@ -314,9 +314,7 @@ fn put_result(
 
 /// Returns whether a status needs the raised limits, which only the stream of a call has.
 fn exceeds_lane(status: &Status, sizes: SizeLimits) -> bool {
-    let lane = SizeLimits::new();
-    sizes.metadata_bytes() > lane.metadata_bytes()
-        && (!lane.allow(status.metadata()) || status.message().len() > lane.status_message_bytes())
+    sizes.metadata_bytes() > SizeLimits::new().metadata_bytes() && !StatusHead::is_small(status)
 }
 
 /// Body that consists of a status.

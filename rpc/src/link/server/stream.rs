@@ -73,6 +73,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
             return state.break_protocol(&error);
         }
     };
+    reader.is_forwarded = request.method.descriptor().is_none();
     let single = request.method.descriptor().is_some_and(takes_one);
     request.body = Body::stream(RecvBody::new(reader, Side::Server, codec, single, ()));
     let deadline = request.deadline;

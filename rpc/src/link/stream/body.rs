@@ -13,7 +13,7 @@ use super::{
     reader::{FrameReader, ReadError},
     requeue::Requeue,
 };
-use crate::size_limits::{METADATA_ADVICE, SizeLimits, message_advice};
+use crate::size_limits::{MAX_MESSAGE_BYTES, METADATA_ADVICE, SizeLimits, message_advice};
 use crate::{
     call::{Batch, BodyStream, Codec},
     link::io::{Broken, RecvHalf, StreamCode},
@@ -90,7 +90,16 @@ impl<R: RecvHalf> RecvBody<R> {
                         "the method takes exactly one request message, and got more than one message",
                     )))
                 }
-                Err(error) => Some(Err(read_status(self.side, &error))),
+                Err(mut error) => {
+                    // Names the limit that the user has set, without the allowance for the encoding.
+                    let message_bytes = self.reader.sizes.message_bytes();
+                    if let ReadError::Wire(WireError::TooLarge { limit_bytes, .. }) = &mut error
+                        && message_bytes >= MAX_MESSAGE_BYTES
+                    {
+                        *limit_bytes = message_bytes.min(*limit_bytes);
+                    }
+                    Some(Err(read_status(self.side, &error)))
+                }
             };
         };
         if let Some(Err(_)) = &end {

@@ -20,7 +20,7 @@ use crate::{
         io::{Broken, RecvHalf, StreamCode},
         limits::UNCOUNTED_BYTES,
     },
-    quota::Charge,
+    quota::{Charge, Exceeded},
     status::Status,
     wire::{FrameType, Header, WireError, append_part, limits::HEADER_BYTES},
 };
@@ -52,6 +52,8 @@ pub(crate) struct FrameReader<R> {
     ended: bool,
     /// Limits of the call. Lanes keep the defaults.
     pub(crate) sizes: SizeLimits,
+    /// Whether large payloads count in the limit of the server until they are dropped.
+    pub(crate) is_forwarded: bool,
 }
 
 #[derive(Default)]
@@ -81,6 +83,12 @@ impl fmt::Display for ReadError {
     }
 }
 
+impl From<Exceeded> for ReadError {
+    fn from(exceeded: Exceeded) -> Self {
+        Self::Limit(inbound_exceeded(exceeded))
+    }
+}
+
 impl From<WireError> for ReadError {
     fn from(error: WireError) -> Self {
         Self::Wire(error)
@@ -102,6 +110,7 @@ impl<R: RecvHalf> FrameReader<R> {
             charge: None,
             ended: false,
             sizes: SizeLimits::new(),
+            is_forwarded: false,
         }
     }
 
@@ -129,8 +138,13 @@ impl<R: RecvHalf> FrameReader<R> {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<(Header, Bytes)>, ReadError>> {
         loop {
-            if let Some(frame) = self.take_frame()? {
-                return Poll::Ready(Ok(Some(frame)));
+            if let Some((header, mut payload)) = self.take_frame()? {
+                if self.is_forwarded
+                    && let Some(mut charge) = self.charge.take()
+                {
+                    payload = charge.move_to(payload)?;
+                }
+                return Poll::Ready(Ok(Some((header, payload))));
             }
             if self.ended {
                 let clean = self.payload.is_none() && self.header.filled == 0;
@@ -232,8 +246,7 @@ impl<R: RecvHalf> FrameReader<R> {
                 self.charge = self.budget.inbound_charge();
             }
             if let Some(charge) = &mut self.charge {
-                let charged = charge.set(payload.len());
-                charged.map_err(|exceeded| ReadError::Limit(inbound_exceeded(exceeded)))?;
+                charge.set(payload.len())?;
             }
         }
         // Empty chunks own nothing, but dropping each costs a call. Filled chunks are taken out below, or dropped after an error.

@@ -10,7 +10,7 @@ use crate::{call::check_size, size_limits::SizeLimits};
 use crate::{
     call::{Batch, Body, Codec},
     link::{
-        budget::{Budget, SHORT_TURN_BYTES},
+        budget::{Budget, SHORT_TURN_BYTES, unread_exceeded},
         io::{Broken, SendHalf, StreamCode},
         limits::UNCOUNTED_BYTES,
     },
@@ -108,13 +108,10 @@ impl<S: SendHalf> CallWriter<S> {
                 // Earlier frames do not have to wait for the budget.
                 self.flush().await?;
                 let outbound = self.budget.outbound(bytes);
-                match self.budget.wait_to_send(bytes, outbound).await {
-                    Ok((permit, _charge)) => self.permit = Some(permit),
-                    Err(exceeded) => {
-                        self.exceeded = Some(exceeded);
-                        return Err(unread().into());
-                    }
-                }
+                let waited = self.budget.wait_to_send(bytes, outbound).await;
+                let (permit, _charge) =
+                    waited.map_err(|exceeded| WriteError::Status(unread_exceeded(exceeded)))?;
+                self.permit = Some(permit);
             }
         }
         let header = self.data_header(bytes);

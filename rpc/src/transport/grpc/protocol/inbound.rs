@@ -27,6 +27,7 @@ use crate::{
     quota::{Account, Charge, Exceeded},
     status::{Result, Status},
     transport::grpc::http2::ReceivedBody,
+    wire::limits::BATCH_BYTES,
 };
 
 /// Reads the messages in an HTTP body, decompresses them and enforces their size limit.
@@ -292,7 +293,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
             self.charge()?;
             return Ok(None);
         };
-        let message = match encoding {
+        let mut message = match encoding {
             None => message,
             Some(encoding) => encoding
                 .decompress(
@@ -302,6 +303,12 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
                 )?
                 .into(),
         };
+        if message.len() > BATCH_BYTES
+            && self.method.descriptor().is_none()
+            && let Some(charge) = &mut self.charge
+        {
+            message = charge.move_to(message).map_err(|it| self.exceeded(it))?;
+        }
         if self.single && !self.is_at_end() {
             self.single_bytes += message.len();
         }
@@ -333,13 +340,16 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
             *charge = Charge::new(reserve);
             charged = charge.set(bytes);
         }
-        charged.map_err(|Exceeded(limit_bytes)| {
-            Status::resource_exhausted(format!(
-                "{}: the server has reached its limit of {limit_bytes} bytes of incomplete requests (GrpcConfig::max_inbound_bytes), or this \
-                 client its share of them; send fewer large requests at once",
-                self.method.path()
-            ))
-        })
+        charged.map_err(|it| self.exceeded(it))
+    }
+
+    fn exceeded(&self, Exceeded(limit_bytes): Exceeded) -> Status {
+        Status::resource_exhausted(format!(
+            "{}: the server has reached its limit of {limit_bytes} bytes of incomplete requests \
+             (GrpcConfig::max_inbound_bytes, --max-buffer-bytes of a tunnel), or this client its \
+             share of them; send fewer large requests at once",
+            self.method.path()
+        ))
     }
 }
 

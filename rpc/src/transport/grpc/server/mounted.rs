@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use http::{Method, StatusCode, header::ACCEPT};
 use tonic::body::Body;
 use tower::{BoxError, Service};
 
@@ -44,5 +45,16 @@ fn answer(
         peer(request.extensions()),
         of_extensions(request.extensions()),
     );
-    Box::pin(async move { Ok(context.answer(None, request).await.map(Body::new)) })
+    let is_page = matches!(*request.method(), Method::GET | Method::HEAD);
+    Box::pin(async move {
+        let mut response = context.answer(None, request).await;
+        // As the fallback of an application, the server receives the requests for its missing pages.
+        if is_page
+            && response.status() == StatusCode::UNSUPPORTED_MEDIA_TYPE
+            && response.headers().contains_key(ACCEPT)
+        {
+            *response.status_mut() = StatusCode::NOT_FOUND;
+        }
+        Ok(response.map(Body::new))
+    })
 }

@@ -192,6 +192,18 @@ impl Server<'_> {
                     .map(|it| it.is_client_streaming() || it.is_server_streaming())
             });
         let json = match described {
+            Err(status)
+                if parts.method == Method::GET
+                    && known.is_none()
+                    && status.code() == Code::Unimplemented =>
+            {
+                let status = Status::unimplemented(
+                    "the server has no schema of a method with this path; check the path, or use POST",
+                );
+                return self
+                    .reject(request, ConnectBody::error(StatusCode::NOT_FOUND, &status))
+                    .await;
+            }
             _ if parts.method == Method::GET && !described.as_ref().is_ok_and(get::allows) => {
                 return self.reject(request, only_post()).await;
             }
