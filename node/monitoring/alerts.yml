@@ -107,3 +107,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has refused its new configuration file"
           description: "The node keeps its previous configuration. Its log contains the mistakes in the file."
+      - alert: BlixardCertificateExpires
+        expr: blixard_node_certificate_expiry_time_seconds - time() < 21 * 86400
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within three weeks"
+          description: "The node should have renewed it. Check its clock, and its log for the reason."

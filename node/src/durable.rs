@@ -6,6 +6,10 @@ use std::{
     io,
     path::Path,
 };
+use std::{
+    os::unix::fs::{MetadataExt as _, lchown},
+    path::PathBuf,
+};
 
 use crate::layout;
 
@@ -52,4 +56,36 @@ fn sync_name(path: &Path) -> io::Result<()> {
         Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied) => Ok(()),
         synced => synced,
     }
+}
+
+/// Folder that is deleted on drop.
+pub(crate) struct Draft(pub(crate) PathBuf);
+
+impl Draft {
+    /// Creates an empty folder, in place of one that an interrupted operation has left.
+    pub(crate) fn create(folder: PathBuf) -> io::Result<Self> {
+        match fs::remove_dir_all(&folder) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => create_folder(&folder).map(|()| Self(folder)),
+        }
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// If this process is root, gives a folder with its content to the owner of `model`.
+pub(crate) fn own_like(folder: &Path, model: &Path) -> io::Result<()> {
+    let owner = fs::metadata(model)?;
+    if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    // The folder comes last, and links are not followed.
+    if fs::symlink_metadata(folder)?.is_dir() {
+        fs::read_dir(folder)?.try_for_each(|entry| own_like(&entry?.path(), model))?;
+    }
+    lchown(folder, Some(owner.uid()), Some(owner.gid()))
 }

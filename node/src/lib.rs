@@ -13,6 +13,7 @@ pub mod certificates;
 pub mod cluster;
 pub mod command;
 pub mod config;
+pub mod control;
 mod disabled;
 mod durable;
 mod failure;

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use blixard_raft_transport::Transport;
 use blixard_rpc::runner::ServerConfig;
 use blixard_rpc::{
     Channel, Layer as _, Peer, Router, Status,
@@ -14,6 +13,12 @@ use blixard_rpc::{
     observe::Metrics,
     runner::Running,
     transport::iroh::{Endpoint, IrohServer},
+};
+use blixard_rpc::{
+    call::Request,
+    middleware::{Next, from_fn},
+    runner::{Carry, MigrationStrategy},
+    status::OneLine,
 };
 use blixard_services::{
     auth::{Access, Policy, Role},
@@ -37,7 +42,6 @@ use crate::{
     cluster::{
         ClusterHost, Parts, admission_store::AdmissionStore, dialler::Dialler,
         directory::Directory, enter::enter, gate::Gate, introduce::Introducer,
-        tokens::TokensServer,
     },
     config::{ConfigFile, ImageSettings, NodeConfig, PageSettings, VmSettings, log},
     disabled::Disabled,
@@ -56,6 +60,13 @@ use crate::{
         kv::{KvHost, KvServer},
     },
     systemd::Systemd,
+};
+use crate::{
+    archive::RESTORED,
+    certificates::Holder,
+    cluster::tokens::TokensService,
+    config::over_both,
+    control::{self, ControlHost, ControlServer, Publisher, Routing, Shared},
 };
 
 /// Runs a node until it receives SIGTERM or SIGINT. On SIGHUP, the node reloads the transports of its services, the
@@ -93,7 +104,7 @@ pub struct Node {
     endpoint: Option<Endpoint>,
     grace: Duration,
     calls: Metrics,
-    transport: Transport,
+    routing: Arc<Routing>,
     gate: Gate,
     components: Components,
     machines: Option<VmHost<Qemu>>,
@@ -137,6 +148,10 @@ impl Node {
         // Before the certificate is read, so that a node starts after its certificate has expired.
         let tls = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
         let renewal = tls.map(|tls| Renewal::start(tls, NODE_VALIDITY));
+        let certificates = Holder {
+            folder: config.authority_folder(),
+            tls: tls.cloned(),
+        };
 
         // The endpoint, and the connections to other members.
         let connections = Connections::new();
@@ -170,6 +185,8 @@ impl Node {
         let replica = Arc::new(replica);
         let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), data).await?;
         let directory = Directory::new(Arc::clone(&replica), config.members.clone(), dialler);
+        let shared = Shared::new(config.node.id, Arc::clone(&replica), directory.clone());
+        let publisher = Publisher::new(shared.clone());
         let mut cluster = replica.cluster();
         if let Some(me) = config.members.iter().find(|it| it.id == config.node.id) {
             cluster = cluster.key(*me.key.as_bytes());
@@ -178,11 +195,11 @@ impl Node {
         let images = match (&config.images, &endpoint) {
             (Some(settings), Some(endpoint)) => {
                 let used = config.vm.is_some().then(|| Arc::clone(&used));
-                let members = others(&config, &directory);
+
                 let providers = hosts.providers.iter().map(Provider::from);
                 let config = ImageConfig::new(data)
                     .access(&access)
-                    .providers(members)
+                    .members(others(config.node.id, directory.clone()))
                     .providers(providers)
                     .relays(hosts.relays);
                 let opened = open_images(settings, config, endpoint, used).await;
@@ -198,9 +215,12 @@ impl Node {
                     access: access.clone(),
                 };
                 let images = images.clone();
-                let images = images.map(|images| (images, others(&config, &directory)));
+                let images =
+                    images.map(|images| (images, others(config.node.id, directory.clone())));
                 let host =
                     HostConfig::default().health_check_addresses(hosts.health_check_addresses);
+                let publisher = publisher.clone();
+                let host = host.before_create(move |vm| publisher.clone().claim(vm));
                 let opened = open_machines(settings, data, host, nodes, images).await;
                 disabled.unless_damaged("machines", MACHINES, opened, &components)?
             }
@@ -262,17 +282,41 @@ impl Node {
             images: images.clone(),
         };
         let router = router
-            .add(TokensServer::new(host.clone()))
+            .add_dispatch(TokensService::descriptor(), host.clone())
             .add_dispatch(ClusterAdminService::descriptor(), host)
             .add(KvServer::new(KvHost {
                 replica: Arc::clone(&replica),
                 directory: directory.clone(),
             }))
-            .add(NodeServer::new(ClientStore(Arc::clone(&replica))))
+            .add(NodeServer::new(ClientStore(Arc::clone(&replica))));
+        let services = router.services().map(|it| it.name).collect();
+        let routing = Arc::new(Routing::new(
+            shared.clone(),
+            transport.clone(),
+            config.runner.mode,
+            services,
+        )?);
+        let control = ControlHost {
+            shared: shared.clone(),
+            routing: Arc::clone(&routing),
+            carried: carried.clone(),
+            gate: gate.clone(),
+            raft: transport.clone(),
+            machines: machines.clone(),
+            certificates: certificates.clone(),
+            data: Arc::new(data.clone().into()),
+        };
+        let callers = carried.clone();
+        let router = router
+            .add(ControlServer::new(control.clone()))
+            .layer(from_fn(move |request: Request, next: Next| {
+                callers.note_caller(&request);
+                next.run(request)
+            }))
             .layer(gate.clone())
             .layer(carried)
             .layer(Measure::server(&calls));
-        config.runner.migration = disabled.without(&config.runner.migration);
+        config.runner.migration = served(&config, &disabled);
         let runner = match &endpoint {
             Some(endpoint) => {
                 let contents = images.as_ref().map(ImageHost::protocol);
@@ -289,13 +333,20 @@ impl Node {
             }
             None => config.runner.runner(router).await?,
         };
-        let running = runner.start()?;
+        let configured = (config.runner.migration.clone(), config.carry());
+        routing.configure(configured, loaded.is_pinned()?, |strategy| {
+            routing.served.set(strategy);
+            Ok(())
+        })?;
+        let running = runner.migration(routing.served.clone()).start()?;
         let (sources, events) = (Arc::new(sources), Events::default());
         if let Some(address) = config.node.metrics {
+            let shared = shared.clone();
             let site = Site {
+                others: Box::new(move || Box::pin(control::others(shared.clone()))),
                 sources: Arc::clone(&sources),
                 events: events.clone(),
-                host: Some(Host::new(data.clone())),
+                host: Some(Host::new(data.clone(), certificates)),
                 settings: PageSettings::of(&loaded)?,
             };
             let bound = site.serve(address).await;
@@ -318,6 +369,17 @@ impl Node {
             tasks.spawn(async move { network.join_relays(&endpoint).await });
         }
         tasks.spawn(admissions.follow());
+        if let Some(machines) = &machines {
+            tasks.spawn(publisher.run(machines.clone()));
+        }
+        tasks.spawn(control::watch_removal(shared, machines.clone()));
+        tasks.spawn(async move {
+            let report = || control.own_report();
+            tokio::join!(
+                control.routing.follow(),
+                control::drive(&control.shared, &report)
+            );
+        });
         let (data, id) = (data.clone(), config.node.id);
         tasks.spawn(async move { enter(&data, id, directory).await });
         Ok(Self {
@@ -325,7 +387,7 @@ impl Node {
             endpoint,
             grace: config.runner.shutdown_grace,
             calls,
-            transport,
+            routing,
             gate,
             components,
             machines,
@@ -375,17 +437,9 @@ impl Node {
         let config = NodeConfig::load(file)?;
         let loaded = ConfigFile::read(file)?;
         let roles = Gate::check(&config.node.access)?;
-        let before = self.transport.mode();
-        // `set_mode` and `apply` both check the new settings before they change anything. If the second fails, the
-        // first is undone.
-        self.transport.set_mode(config.carry())?;
-        if let Err(status) = self
-            .running
-            .apply(self.disabled.without(&config.runner.migration))
-        {
-            self.transport.set_mode(before)?;
-            return Err(status.into());
-        }
+        let configured = (served(&config, &self.disabled), config.carry());
+        self.routing
+            .configure(configured, loaded.is_pinned()?, |it| self.running.apply(it))?;
         self.gate.set_file(roles)?;
         log::reload(&loaded);
         self.report_changes(loaded);
@@ -458,6 +512,16 @@ async fn without_calls(calls: &Metrics, earliest: Instant) {
     }
 }
 
+/// Returns the transports of the services according to the configuration file.
+fn served(config: &NodeConfig, disabled: &Disabled) -> MigrationStrategy {
+    // A node without data must accept the log on any transport to which the cluster has moved.
+    let strategy = over_both(
+        disabled.without(&config.runner.migration),
+        "blixard.raft.v1.RaftService",
+    );
+    strategy.service(control::NAME, Carry::default())
+}
+
 /// Records the start of a node. Only the log contains its configuration.
 fn record_start(events: &Events, config: &NodeConfig, file: &Path) {
     let page = config
@@ -476,6 +540,20 @@ fn record_start(events: &Events, config: &NodeConfig, file: &Path) {
         page.unwrap_or_default()
     );
     events.record_redacted("start", false, &text, &shown);
+    let restored = config.node.data.join(RESTORED);
+    if let Some((user, archive)) = std::fs::read_to_string(&restored)
+        .unwrap_or_default()
+        .split_once('\n')
+    {
+        tracing::info!(
+            kind = "audit",
+            caller = user,
+            "the node was restored from {}",
+            OneLine(archive)
+        );
+        // Otherwise the line appears again.
+        let _ = std::fs::remove_file(restored);
+    }
 }
 
 /// Opens the image service. Images that are used by machines are kept in the cache.
@@ -494,10 +572,15 @@ async fn open_images(
 }
 
 /// Returns the members from which images can be fetched.
-fn others(config: &NodeConfig, directory: &Directory) -> Vec<Provider> {
-    let members = directory.members().into_iter();
-    let others = members.filter(|it| it.id != config.node.id && it.iroh.is_some());
-    others.map(|it| it.provider()).collect()
+fn others(id: u64, directory: Directory) -> impl Fn() -> Vec<Provider> + Send + Sync {
+    move || {
+        directory
+            .members()
+            .iter()
+            .filter(|it| it.id != id && it.iroh.is_some())
+            .map(|it| it.provider())
+            .collect()
+    }
 }
 
 /// Fetches an image under a name that is derived from its hash, unless the image is already available.
@@ -557,7 +640,10 @@ async fn open_machines(
     data: &Path,
     mut host: HostConfig,
     nodes: Nodes,
-    images: Option<(ImageHost, Vec<Provider>)>,
+    images: Option<(
+        ImageHost,
+        impl Fn() -> Vec<Provider> + Send + Sync + 'static,
+    )>,
 ) -> Result<VmHost<Qemu>, Status> {
     let mut qemu = QemuConfig::new(data);
     // The test of a KVM that does not work keeps a processor busy for 15 seconds.
@@ -579,7 +665,7 @@ async fn open_machines(
             let images = known.clone();
             async move { images.check_reader(key, &hash).await }
         });
-        host = host.fetch(move |hash, format| fetch(images.clone(), from.clone(), hash, format));
+        host = host.fetch(move |hash, format| fetch(images.clone(), from(), hash, format));
     }
     host = host.nodes(move |name| nodes.channel(name));
     if let Some(bytes) = settings.memory_bytes {
@@ -602,13 +688,13 @@ fn policy() -> Policy {
     let store = |method: &str| format!("/raft_cluster.v1.Node/{method}");
     let cluster = |method: &str| format!("/blixard.cluster.v1.ClusterService/{method}");
     let kv = |method: &str| format!("/blixard.kv.v1.KvService/{method}");
-    Policy::new()
+    control::policy(Policy::new())
         .needs(kv("Get"), Role::Viewer)
         .needs(kv("List"), Role::Viewer)
         .needs(kv("Put"), Role::Operator)
         .needs(kv("Remove"), Role::Operator)
         .needs(kv("Forward"), Role::Node)
-        .needs(cluster("List"), Role::Operator)
+        .needs(cluster("List"), Role::Viewer)
         .needs(cluster("Forward"), Role::Node)
         .needs("/blixard.token.v1.TokenService/Forward", Role::Node)
         .needs(store("Put"), Role::Operator)
@@ -619,7 +705,8 @@ fn policy() -> Policy {
 
 /// Returns whether a change of this key takes effect without a restart.
 fn is_reloaded(key: &str) -> bool {
-    key.starts_with("migration.") || ["raft.carry", "node.access", "log.level"].contains(&key)
+    key.starts_with("migration.")
+        || ["raft.carry", "node.access", "log.level", "transport.pinned"].contains(&key)
 }
 
 const PORT_HINT: &str = "does this node run already, or does another program use the port?";

@@ -193,17 +193,20 @@ async fn the_commands_in_the_manual_operate_a_machine() {
         first["process"]
     );
     user.write("demo/images/broken.elf", "\x7fELF truncated");
-    user.ok("blixard vm create web --kernel nano.elf -n 1")
+    user.ok("blixard vm create idle --kernel nano.elf -n 1")
         .await;
     for (command, exit, part) in [
-        ("vm show web", 2, "choose one with --node"),
+        (
+            "vm create web --kernel nano.elf -n 1",
+            1,
+            "node 2 has a machine web",
+        ),
         ("vm show wbe", 1, "blixard vm ls"),
         ("vm ls -n 9", 2, "no node 9"),
         ("vm delete web -n 2", 1, "FAILED_PRECONDITION"),
         ("vm edit web -n 2 --memory 96M", 1, "stop it first"),
         ("vm create x --kernel disk.raw", 1, "kernel"),
-        ("vm console web -n 1", 1, "blixard vm start"),
-        ("vm move web 1 -n 2", 1, "web"),
+        ("vm console idle", 1, "blixard vm start"),
         ("vm create ../x --kernel nano.elf", 1, "INVALID_ARGUMENT"),
         ("vm create x --kernel nano.elf --memory 0M", 1, "memory"),
         ("vm create x --image missing", 1, "blixard image share"),

@@ -6,6 +6,8 @@
 mod calls;
 #[cfg(feature = "node")]
 mod cluster;
+#[cfg(feature = "node")]
+mod control;
 mod diagnosis;
 mod files;
 mod forwarding;

@@ -6,6 +6,7 @@ use blixard_node::command::MemberCommand;
 use clap::Subcommand;
 
 use super::{image::Image, kv::Kv, member, node::Node, nodes::NodeArgs, vm::Vm};
+use super::{nodes::ClusterArgs, transport::Transport};
 use crate::{error::Result, output::Output};
 
 #[derive(Debug, Subcommand)]
@@ -36,6 +37,14 @@ pub(crate) enum ClusterCommand {
     },
     /// List and change the members of a cluster
     Member(MemberCommand),
+    /// Show and change the transports of a cluster
+    #[command(after_help = "Examples:\n  blixard transport status --cluster demo")]
+    Transport {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        #[command(subcommand)]
+        command: Transport,
+    },
     /// Read and write the replicated store
     #[command(after_help = "Examples:\n  blixard kv ls --cluster demo")]
     Kv {
@@ -60,6 +69,7 @@ impl ClusterCommand {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
         match self {
             Self::Node { command } => command.run(output).await,
+            Self::Transport { cluster, command } => command.run(cluster, output).await,
             Self::Member(command) => member::run(command, output).await,
             Self::Vm { scope, command } => {
                 scope

@@ -7,6 +7,7 @@ mod kv;
 mod member;
 mod node;
 mod nodes;
+mod transport;
 mod vm;
 
 pub(crate) use command::ClusterCommand;

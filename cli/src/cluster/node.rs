@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use blixard_node::admin::status::NO_LEADER;
 use blixard_node::command::{MemberCommand, NodeCommand};
 use blixard_services::{
     node::{NodeHealth as _, NodeHealthClient},
@@ -82,7 +83,11 @@ async fn status(nodes: &Nodes) -> Result<()> {
         ]);
     }
     nodes.output.result(&list.into(), table(rows))?;
-    answers.complete()
+    answers.complete()?;
+    if answers.found.iter().any(|it| it.1.1.leader.is_none()) {
+        return Err(Error::failed(NO_LEADER));
+    }
+    Ok(())
 }
 
 /// Spells the examples of a `member` command as `node member`.

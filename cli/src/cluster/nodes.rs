@@ -1,19 +1,18 @@
 //! [`Nodes`]: the nodes to which a command applies.
 
-use std::{
-    collections::BTreeMap,
-    io::ErrorKind,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::sync::Arc;
+use std::{io::ErrorKind, path::PathBuf, time::Duration};
 
-use blixard_node::{Failure, command::default_folder, files::write_members, status::Admin};
+use blixard_node::{Failure, command::default_folder, status::Admin};
 use blixard_rpc::{Channel, Code, Status, runner::Prefer};
-use blixard_services::cluster::{ClusterAdmin as _, MemberStatus};
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use crate::{
     error::{Error, Exit, Result},
@@ -74,60 +73,45 @@ impl NodeArgs {
         output: Output,
         command: impl AsyncFnOnce(&Nodes) -> Result<()>,
     ) -> Result<()> {
-        let admin = with_current_members(&self.cluster.folder()?)
+        let (admin, down) = Admin::updated(Prefer::Grpc, &self.cluster.folder()?)
             .await
             .map_err(failure)?;
+        let admin = Arc::new(admin);
         let nodes = Nodes {
-            channels: admin.channels.clone(),
+            admin: Arc::clone(&admin),
+            down,
+            skips_down: false,
+            is_quiet: false,
             only: self.node,
             patience: PATIENCE + 2 * admin.distance().await,
             output,
         };
-        if let Some(id) = self.node.filter(|id| !nodes.channels.contains_key(id)) {
-            let known = nodes.channels.keys();
+        if let Some(id) = self.node.filter(|id| !admin.channels.contains_key(id)) {
+            let known = admin.channels.keys();
             return Err(Error::usage(format!(
                 "there is no node {id}, but {known:?}; `blixard member ls` lists the nodes"
             )));
         }
         let result = command(&nodes).await;
-        let _ = timeout(CLOSE_PATIENCE, admin.close()).await;
+        drop(nodes);
+        if let Some(admin) = Arc::into_inner(admin) {
+            close(admin).await;
+        }
         result
     }
 }
 
-/// Opens the client of a folder, and updates the folder if nodes have joined or left. That needs a leader and the role `operator`.
-async fn with_current_members(folder: &Path) -> Result<Admin, Failure> {
-    let admin = Admin::preferring(Prefer::Grpc, folder).await?;
-    let list = async { admin.cluster().await.ok()?.list().await.ok() };
-    let patience = MEMBERS_PATIENCE + 3 * admin.distance().await;
-    let list = timeout(patience, list).await.ok().flatten();
-    let Some(list) = list else {
-        return Ok(admin);
-    };
-    let members = list
-        .members
-        .iter()
-        .filter(|it| it.status != MemberStatus::Joined);
-    let ids = members.map(|it| &it.id);
-    // If most known members are missing, they may be down while a node with old data answers. Only
-    // `member ls` accepts such a list.
-    let kept = ids
-        .clone()
-        .filter(|id| admin.channels.contains_key(id))
-        .count();
-    if ids.eq(admin.channels.keys())
-        || kept * 2 < admin.channels.len()
-        || !admin.trusts(&list).await
-        || write_members(folder, &list.members).is_err()
-    {
-        return Ok(admin);
-    }
+pub(super) async fn close(admin: Admin) {
     let _ = timeout(CLOSE_PATIENCE, admin.close()).await;
-    Admin::preferring(Prefer::Grpc, folder).await
 }
 
+#[derive(Clone)]
 pub(crate) struct Nodes {
-    channels: BTreeMap<u64, Channel>,
+    pub(super) admin: Arc<Admin>,
+    /// Nodes that the leader cannot reach.
+    down: Vec<u64>,
+    skips_down: bool,
+    is_quiet: bool,
     only: Option<u64>,
     patience: Duration,
     pub(super) output: Output,
@@ -136,23 +120,45 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Returns the channel of a node whose id this type has returned.
     pub(super) fn channel(&self, id: u64) -> Channel {
-        self.channels[&id].clone()
+        self.admin.channels[&id].clone()
     }
 
     pub(super) fn selected(&self) -> impl Iterator<Item = u64> {
-        self.channels
+        self.admin
+            .channels
             .keys()
             .copied()
-            .filter(|id| self.only.is_none_or(|only| only == *id))
+            .filter(|id| self.is_selected(*id))
     }
 
     /// Returns all nodes, regardless of `--node`.
     pub(super) fn all(&self) -> Self {
         Self {
-            channels: self.channels.clone(),
             only: None,
-            patience: self.patience,
-            output: self.output,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn is_selected(&self, id: u64) -> bool {
+        self.only.is_none_or(|only| only == id)
+    }
+
+    /// Returns the same nodes, of which all others must answer about as soon as this one. No warning
+    /// names those that do not.
+    pub(super) fn waiting_for(&self, id: u64) -> Self {
+        Self {
+            down: self.selected().filter(|it| *it != id).collect(),
+            skips_down: true,
+            is_quiet: true,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the same nodes, of which those that the leader cannot reach must answer as soon as the others.
+    pub(super) fn without_waiting(&self) -> Self {
+        Self {
+            skips_down: self.only.is_none(),
+            ..self.clone()
         }
     }
 
@@ -176,15 +182,36 @@ impl Nodes {
         &self,
         ask: impl AsyncFn(Channel) -> Result<T, Status>,
     ) -> Result<Answers<T>> {
-        let asked = self
+        let (down, up): (Vec<_>, Vec<_>) = self
             .selected()
-            .map(async |id| (id, self.promptly(ask(self.channel(id))).await));
-        let (mut found, mut errors) = (Vec::new(), Vec::new());
-        for (id, answer) in join_all(asked).await {
+            .partition(|id| self.skips_down && self.down.contains(id));
+        let (began, (end, ended)) = (Instant::now(), watch::channel(false));
+        let one = async |id| (id, self.promptly(ask(self.channel(id))).await);
+        let up = async {
+            let answers = join_all(up.into_iter().map(one)).await;
+            if !down.is_empty() {
+                sleep(began.elapsed() / 2).await;
+            }
+            end.send_replace(true);
+            answers
+        };
+        let down = down.iter().map(async |id| {
+            let mut ended = ended.clone();
+            tokio::select! {
+                answer = one(*id) => answer,
+                _ = ended.changed() => (*id, Err(Status::unavailable(DOWN))),
+            }
+        });
+        let (up, down) = tokio::join!(up, join_all(down));
+        let (mut found, mut errors, mut silent) = (Vec::new(), Vec::new(), Vec::new());
+        for (id, answer) in up.into_iter().chain(down) {
             match answer {
                 Ok(answer) => found.push((id, answer)),
                 Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {}
-                Err(status) => errors.push(of_node(id, status)),
+                Err(status) => {
+                    silent.push(id);
+                    errors.push(of_node(id, status));
+                }
             }
         }
         if errors.len() == self.selected().count()
@@ -192,7 +219,7 @@ impl Nodes {
         {
             return Err(error);
         }
-        for Error { message, .. } in &errors {
+        for Error { message, .. } in errors.iter().filter(|_| !self.is_quiet) {
             self.output.aside(
                 &json!({ "warning": message }),
                 [format!("warning: {message}")],
@@ -200,6 +227,7 @@ impl Nodes {
         }
         Ok(Answers {
             found,
+            silent,
             missing: errors.first().map(|it| it.exit),
         })
     }
@@ -208,6 +236,8 @@ impl Nodes {
 pub(super) struct Answers<T> {
     /// With the ids of the nodes.
     pub(super) found: Vec<(u64, T)>,
+    /// Nodes whose answer is missing.
+    pub(super) silent: Vec<u64>,
     missing: Option<Exit>,
 }
 
@@ -265,6 +295,7 @@ pub(super) fn failure(error: Failure) -> Error {
     }
 }
 
+const DOWN: &str = "the leader cannot reach it; check that the node runs";
 const PATIENCE: Duration = Duration::from_secs(5);
-const MEMBERS_PATIENCE: Duration = Duration::from_secs(1);
+
 const CLOSE_PATIENCE: Duration = Duration::from_millis(50);

@@ -1,11 +1,20 @@
-//! The folder with the keys and the list of members that commands use by default.
+//! The folder with the keys and the list of members that commands use.
 
+use std::time::Duration;
 use std::{
     env,
     path::{Path, PathBuf},
 };
 
+use blixard_rpc::runner::Prefer;
+use blixard_services::cluster::{
+    ClusterAdmin as _, ListResponse, MemberReachability, MemberStatus,
+};
+use tokio::time::timeout;
+
 use super::install;
+use super::{files::write_members, status::Admin};
+use crate::Failure;
 
 /// Returns the folder that commands use if the user names none: `BLIXARD_CLUSTER`, the current folder if it lists members, or the folder of
 /// `node install`.
@@ -18,3 +27,63 @@ pub fn default_folder() -> PathBuf {
         None => ".".into(),
     }
 }
+
+impl Admin {
+    /// Opens the client of a folder, after it has updated the members and the certificates in the folder.
+    pub(crate) async fn current(folder: &Path) -> Result<Self, Failure> {
+        Ok(Self::updated(Prefer::default(), folder).await?.0)
+    }
+
+    /// Opens the client of a folder, and updates the folder if members or the authority have changed.
+    /// Also returns the members that the leader cannot reach.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the folder does not contain a cluster.
+    pub async fn updated(prefer: Prefer, folder: &Path) -> Result<(Self, Vec<u64>), Failure> {
+        let mut admin = Self::preferring(prefer, folder).await?;
+        // Meanwhile, the first calls connect. With an outdated certificate, only the renewal succeeds.
+        let (renewed, mut list) = tokio::join!(admin.renew(folder), admin.members());
+        if renewed.unwrap_or_default() {
+            admin = admin.reopen(prefer, folder).await?;
+            list = admin.members().await;
+        }
+        let Some(list) = list else {
+            return Ok((admin, Vec::new()));
+        };
+        // If most known members are missing, they may be down while a node with old data answers. Only
+        // `member ls` accepts such a list.
+        let kept = list
+            .members
+            .iter()
+            .filter(|it| it.status != MemberStatus::Joined && admin.channels.contains_key(&it.id));
+        if kept.count() * 2 >= admin.channels.len()
+            && admin.trusts(&list).await
+            && write_members(folder, &list.members).unwrap_or_default()
+        {
+            admin = admin.reopen(prefer, folder).await?;
+        }
+        let down = list
+            .members
+            .iter()
+            .filter(|it| it.reachable == MemberReachability::Unreachable);
+        Ok((admin, down.map(|it| it.id).collect()))
+    }
+
+    async fn members(&self) -> Option<ListResponse> {
+        let patience = MEMBERS_PATIENCE + 3 * self.distance().await;
+        timeout(patience, async {
+            self.cluster().await.ok()?.list().await.ok()
+        })
+        .await
+        .ok()?
+    }
+
+    async fn reopen(self, prefer: Prefer, folder: &Path) -> Result<Self, Failure> {
+        let _ = timeout(CLOSE_PATIENCE, self.close()).await;
+        Self::preferring(prefer, folder).await
+    }
+}
+
+const MEMBERS_PATIENCE: Duration = Duration::from_secs(1);
+const CLOSE_PATIENCE: Duration = Duration::from_millis(50);

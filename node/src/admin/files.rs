@@ -56,7 +56,7 @@ pub fn write_members(folder: &Path, members: &[Member]) -> io::Result<bool> {
         });
     }
     // The file is replaced at once, because other commands may read it.
-    let draft = folder.join("members.tmp");
+    let draft = folder.join(format!("members.{}.tmp", std::process::id()));
     layout::create_folder(&draft)?;
     Layout::write(&draft, &known, &urls)?;
     let (file, new) = (folder.join("members"), draft.join("members"));
@@ -105,6 +105,7 @@ pub fn write_node(
         listen: node.listen,
         paths: Paths::new(folder, own),
         relays: &relays,
+        is_iroh_only: settings.carry == "iroh" && members.iter().any(|it| it.grpc.is_empty()),
         carry: "both",
         raft_carry: &settings.carry,
         election_timeout: settings.election_timeout,

@@ -53,6 +53,9 @@ pub struct Options {
     pub cluster: String,
     #[command(flatten)]
     relays: RelayArgs,
+    /// Serves only iroh, and opens no port for gRPC
+    #[arg(long)]
+    iroh_only: bool,
 }
 
 impl Options {
@@ -66,6 +69,7 @@ impl Options {
             port: PORT,
             cluster: "demo".to_owned(),
             relays: RelayArgs::default(),
+            iroh_only: false,
         }
     }
 }
@@ -159,18 +163,25 @@ pub fn create(options: &Options) -> Result<(), Failure> {
     };
     create_folder(&shared)?;
     let absolute = folder.canonicalize()?;
-    let nodes = write(&options.cluster, &shared, places, &relays, |id| {
-        if on_hosts {
-            return Home::of_its_own(folder.join(format!("node-{id}")), Path::new(""));
-        }
-        let keys = absolute.join(id.to_string());
-        Home {
-            file: absolute.join(format!("node-{id}.toml")),
-            paths: Paths::new(&absolute, &keys),
-            folder: absolute.clone(),
-            keys,
-        }
-    })?;
+    let nodes = write(
+        &options.cluster,
+        &shared,
+        places,
+        &relays,
+        options.iroh_only,
+        |id| {
+            if on_hosts {
+                return Home::of_its_own(folder.join(format!("node-{id}")), Path::new(""));
+            }
+            let keys = absolute.join(id.to_string());
+            Home {
+                file: absolute.join(format!("node-{id}.toml")),
+                paths: Paths::new(&absolute, &keys),
+                folder: absolute.clone(),
+                keys,
+            }
+        },
+    )?;
     explain(folder, on_hosts, &nodes);
     Ok(())
 }
@@ -183,6 +194,7 @@ pub(crate) fn create_first(
     host: &str,
     port: u16,
     relays: &Relays,
+    is_iroh_only: bool,
 ) -> Result<PathBuf, Failure> {
     check_name(cluster)?;
     // Other nodes join over iroh, which needs an IP address.
@@ -191,7 +203,7 @@ pub(crate) fn create_first(
     let places = on_other_hosts(&[Host { id: 1, names }], port, relays)?;
     create_folder(admin)?;
     let home = |_| Home::of_its_own(home.to_owned(), home);
-    write(cluster, admin, places, relays, home)?;
+    write(cluster, admin, places, relays, is_iroh_only, home)?;
     Ok(home(1).file)
 }
 
@@ -227,6 +239,7 @@ fn write(
     admin: &Path,
     places: Vec<Place>,
     relays: &Relays,
+    is_iroh_only: bool,
     home: impl Fn(u64) -> Home,
 ) -> Result<Vec<(Place, EndpointId)>, Failure> {
     let authority = Authority::create(admin, cluster)?;
@@ -238,10 +251,13 @@ fn write(
     }
     let client = ["client".to_owned()];
     let client = certificates::create(&admin.join("client"), &client, &authority, CLIENT_VALIDITY)?;
-    let (access, members) = (access(client, &nodes)?, members(&nodes));
+    let (access, mut members) = (access(client, &nodes)?, members(&nodes));
     write_relays(admin, relays)?;
     // gRPC does not pass NAT.
-    let (carry, raft_carry) = if relays.urls.is_empty() {
+    let (carry, raft_carry) = if is_iroh_only {
+        members.iter_mut().for_each(|it| it.grpc.clear());
+        ("iroh", "iroh")
+    } else if relays.urls.is_empty() {
         ("grpc", "grpc")
     } else {
         ("both", "iroh")
@@ -265,6 +281,7 @@ fn write(
             listen: place.listen,
             paths: home.paths,
             relays,
+            is_iroh_only,
             carry,
             raft_carry,
             election_timeout: Some(ELECTION_TIMEOUT),

@@ -37,6 +37,9 @@ pub struct Options {
     name: String,
     #[command(flatten)]
     relays: RelayArgs,
+    /// Serves only iroh, and opens no port for gRPC
+    #[arg(long, conflicts_with = "join")]
+    iroh_only: bool,
 }
 
 /// Creates the files of a node, starts its service, and forms or joins a cluster.
@@ -114,6 +117,7 @@ async fn write_node(options: &Options) -> Result<PathBuf, Failure> {
             host,
             options.port,
             &relays,
+            options.iroh_only,
         );
     };
     match join::enrol(token, home, listen, Some(options.port)).await? {

@@ -22,6 +22,7 @@ use crate::{
     program::program,
     quoted::quoted,
 };
+use crate::{cluster::peers::member_info, control::Control as _};
 
 /// Returns the members and the clients that have joined, as a table or as JSON.
 ///
@@ -29,7 +30,7 @@ use crate::{
 ///
 /// Returns an error if no member responds.
 pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
-    let admin = Admin::of(folder).await?;
+    let admin = Admin::current(folder).await?;
     let list = admin.cluster().await?.list().await?;
     if list.leader.is_none() {
         eprintln!("the cluster has no leader; the list may be outdated");
@@ -53,7 +54,8 @@ pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
 /// Returns an error if the node cannot be reached, or if its id belongs to another node.
 pub async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
     let id = member.id;
-    change(folder, async |cluster| {
+    change(folder, async |admin, cluster| {
+        introduce(admin, cluster, id).await;
         Ok(match cluster.add(member).await?.changed {
             true => format!("node {id} is a member and votes"),
             false => format!("node {id} was a member already"),
@@ -68,7 +70,7 @@ pub async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
 ///
 /// Returns an error if the node is the only one, or if there is no such client.
 pub async fn remove(folder: &Path, who: &str) -> Result<String, Failure> {
-    change(folder, async |cluster| {
+    change(folder, async |_, cluster| {
         let changed = match who.parse() {
             Ok(id) => cluster.remove(id).await?.changed,
             Err(_) => cluster.revoke(who.to_owned()).await?.changed,
@@ -87,7 +89,8 @@ pub async fn remove(folder: &Path, who: &str) -> Result<String, Failure> {
 ///
 /// Returns an error if there is no such member.
 pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
-    change(folder, async |cluster| {
+    change(folder, async |admin, cluster| {
+        introduce(admin, cluster, id).await;
         match cluster.replace(id).await {
             Ok(done) if done.changed => {
                 return Ok(format!("node {id} has received all data and votes"));
@@ -114,7 +117,7 @@ pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
 ///
 /// Returns an error if the node cannot become the leader.
 pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
-    change(folder, async |cluster| {
+    change(folder, async |_, cluster| {
         cluster.transfer(id).await?;
         Ok(format!("node {id} is the leader"))
     })
@@ -127,7 +130,7 @@ pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
 ///
 /// Returns an error if the id belongs to a node.
 pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
-    let admin = Admin::of(folder).await?;
+    let admin = Admin::current(folder).await?;
     let created = admin.cluster().await?.create_token(token).await?;
     let text = created.token.parse::<Token>()?;
     println!("{}", text.text_with(&crate::relays::Relays::open(folder)?)?);
@@ -186,7 +189,7 @@ async fn with_tokens<T, F: Future<Output = Result<T, Status>>>(
     folder: &Path,
     call: impl FnOnce(TokensClient) -> F,
 ) -> Result<T, Failure> {
-    let admin = Admin::of(folder).await?;
+    let admin = Admin::current(folder).await?;
     // The folder may not know the leader, and may list nodes that are down.
     let members = admin.cluster().await?.list().await?.members;
     let known = members
@@ -211,18 +214,36 @@ async fn with_tokens<T, F: Future<Output = Result<T, Status>>>(
     })
 }
 
+/// Tells a node without data who the members are. The file of the first node lists none of them.
+/// Most nodes do not need this, so the change that follows reports the errors.
+async fn introduce(admin: &Admin, cluster: &ClusterAdminClient, id: u64) {
+    if let (Ok(node), Ok(list)) = (admin.control(id), cluster.list().await) {
+        let members = list
+            .members
+            .iter()
+            .filter(|it| it.status != MemberStatus::Joined);
+        let _ = node
+            .introduce(
+                members
+                    .map(|it| (it.id, member_info(it).to_string()))
+                    .collect(),
+            )
+            .await;
+    }
+}
+
 fn next_step(token: &str) -> String {
     format!("On the new machine:\n  {} join {token} FOLDER", program())
 }
 
 /// Changes the cluster, and updates the list of members in the folder.
-async fn change(
+pub(super) async fn change(
     folder: &Path,
-    change: impl AsyncFnOnce(&ClusterAdminClient) -> Result<String, Failure>,
+    change: impl AsyncFnOnce(&Admin, &ClusterAdminClient) -> Result<String, Failure>,
 ) -> Result<String, Failure> {
-    let admin = Admin::of(folder).await?;
+    let admin = Admin::current(folder).await?;
     let cluster = admin.cluster().await?;
-    let done = change(&cluster).await;
+    let done = change(&admin, &cluster).await;
     if done.is_ok()
         && let Ok(list) = cluster.list().await
         && admin.trusts(&list).await

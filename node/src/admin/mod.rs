@@ -1,8 +1,11 @@
 //! The commands of an administrator that create, inspect and change nodes and clusters.
 
+pub(crate) mod authority;
 pub mod check;
 mod client_folder;
+mod control;
 pub mod files;
+pub(crate) mod hosts;
 pub mod init;
 pub mod install;
 pub mod join;
@@ -10,5 +13,6 @@ pub mod member;
 pub mod recover;
 pub mod status;
 mod template;
+pub mod transport;
 
 pub use client_folder::default_folder;

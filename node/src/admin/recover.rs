@@ -67,6 +67,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
         return Ok(());
     }
     recovery.finish()?;
+    config.own_data()?;
     println!(
         "\nNode {id} is a cluster of its own now:\n  node run {}\nThe other nodes must not start with their old data. Add new ones with `node token --role node`.\nRemove again any peer that was removed after the last entry of node {id}: `node member ls` lists them.",
         file.display()

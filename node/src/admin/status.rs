@@ -18,6 +18,7 @@ use blixard_services::{
 };
 use tokio::{sync::OnceCell, task::JoinSet, time::Instant};
 
+use crate::monitor::carried::FOLLOWING_AGENT;
 use crate::{
     Failure,
     layout::Layout,
@@ -65,7 +66,7 @@ impl Admin {
         let iroh = Pool::new(IrohConnector::new(endpoint.clone()).network(network));
         let [authority, certificate, key] = layout.client_certificates()?;
         let tls = ClientTls::mutual(&authority, &certificate, &key)?;
-        let grpc = Pool::new(GrpcConnector::new().tls(tls));
+        let grpc = Pool::new(GrpcConnector::new().tls(tls).user_agent(FOLLOWING_AGENT)?);
         let mut channels = BTreeMap::new();
         for member in &layout.members {
             let there: GrpcPeer = layout.url(member).parse()?;
@@ -161,7 +162,7 @@ impl Admin {
 ///
 /// Returns an error if the first member does not respond, or if the cluster already exists.
 pub async fn begin(folder: &Path) -> Result<(), Failure> {
-    let admin = Admin::of(folder).await?;
+    let admin = Admin::current(folder).await?;
     let members: Vec<u64> = admin.channels.keys().copied().collect();
     let Some(first) = admin.channels.values().next() else {
         return Err("the cluster has no members".into());
@@ -203,8 +204,9 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
 ///
 /// # Errors
 ///
-/// Returns an error if the folder does not contain a cluster.
+/// Returns an error if the folder does not contain a cluster, or if no member knows a leader.
 pub async fn print(folder: &Path) -> Result<(), Failure> {
+    let mut has_leader = false;
     let admin = Admin::of(folder).await?;
     for (id, channel) in &admin.channels {
         let (health, status) = (
@@ -227,14 +229,19 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
             raft.applied_index.map_or(0, |index| index + 1),
             OneLine(build.version)
         );
+        has_leader |= raft.leader.is_some();
         for part in node.components {
             let name = OneLine(part.name).to_string();
             println!("  {name:<12} {:?} {}", part.state, OneLine(part.reason));
         }
     }
     admin.close().await;
-    Ok(())
+    has_leader.then_some(()).ok_or_else(|| NO_LEADER.into())
 }
+
+/// Error of a status without a leader.
+pub const NO_LEADER: &str =
+    "no leader is known: a majority of the members must run and reach each other";
 
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Time for a connection through a relay at a round trip of more than one second.

@@ -24,6 +24,8 @@ pub(crate) struct Template<'a> {
     pub(crate) listen: [SocketAddr; 3],
     pub(crate) paths: Paths,
     pub(crate) relays: &'a Relays,
+    /// Whether the node opens no TCP port for gRPC.
+    pub(crate) is_iroh_only: bool,
     /// Transport that carries the services.
     pub(crate) carry: &'a str,
     /// Transport for calls to other members.
@@ -96,9 +98,10 @@ impl Template<'_> {
         let Self { id, .. } = self;
         let (carry, cluster) = (quoted(self.carry), quoted(self.cluster));
         let raft_carry = quoted(self.raft_carry);
+        let mode = if self.is_iroh_only { "iroh" } else { "dual" };
         let relays = self.relays(shared)?;
         let mut text = format!(
-            r#"mode = "dual"              # transports to serve: "grpc", "iroh" or "dual"
+            r#"mode = "{mode}"              # transports to serve: "grpc", "iroh" or "dual"
 reflection = true
 
 [iroh]

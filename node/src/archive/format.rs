@@ -10,9 +10,9 @@
 
 use std::{
     fmt::Write as _,
-    fs::{self, File},
-    io::{self, BufReader, Read, Seek as _, SeekFrom, Write as _},
-    path::{Component, Path, PathBuf},
+    fs::File,
+    io::{self, BufReader, Read, Seek as _, SeekFrom},
+    path::{Component, Path},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -20,8 +20,8 @@ use rcgen::date_time_ymd;
 use serde::Deserialize;
 use tar::{Archive, EntryType, Header};
 
-use super::direct_file::DirectFile;
-use crate::{durable, quoted::quoted};
+use super::sink::Sink;
+use crate::quoted::quoted;
 
 /// Description of a backup: its first file.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -53,10 +53,7 @@ pub fn describe(cluster: &str) -> String {
 /// Writes an archive. The file appears under its name when it is complete.
 #[derive(Debug)]
 pub struct ArchiveWriter {
-    path: PathBuf,
-    /// Name of the file until it is complete. Deleted on drop.
-    draft: PathBuf,
-    out: DirectFile,
+    out: Sink,
     /// Content of [`SUMS`].
     sums: String,
     current: Option<Current>,
@@ -74,36 +71,14 @@ struct Current {
 }
 
 impl ArchiveWriter {
-    /// Creates an archive, which only the current user can read.
+    /// Creates an archive, which only the current user can read. The path `-` is standard output.
     ///
     /// # Errors
     ///
     /// Returns an error if the file exists or cannot be written.
     pub fn create(path: &Path) -> io::Result<Self> {
-        if path.try_exists()? {
-            let problem = format!("{} exists already: choose another name", path.display());
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, problem));
-        }
-        let mut draft = path.as_os_str().to_owned();
-        draft.push(".part");
-        let draft = PathBuf::from(draft);
-        let mut options = File::options();
-        // Truncated only when it is locked, because another backup may write it.
-        options.write(true).create(true).truncate(false);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.open(&draft).map_err(|error| {
-            io::Error::new(error.kind(), format!("{}: {error}", draft.display()))
-        })?;
-        if file.try_lock().is_err() {
-            let problem = format!("another backup is being written to {}", path.display());
-            return Err(io::Error::new(io::ErrorKind::ResourceBusy, problem));
-        }
-        file.set_len(0)?;
         Ok(Self {
-            path: path.to_owned(),
-            draft,
-            out: DirectFile::new(file),
+            out: Sink::create(path)?,
             sums: String::new(),
             current: None,
         })
@@ -169,7 +144,7 @@ impl ArchiveWriter {
         current.header.set_size(size_bytes);
         current.header.set_cksum();
         self.out
-            .overwrite(current.offset, current.header.as_bytes())?;
+            .end_file(current.offset, current.header.as_bytes())?;
         let hash = current.hasher.finalize().to_hex();
         let _ = writeln!(self.sums, "{hash}  {}", current.path);
         Ok(())
@@ -187,15 +162,8 @@ impl ArchiveWriter {
         self.end(sums.len() as u64)?;
         self.out.write_all(&[0; END_BYTES as usize])?;
         self.out.finish()?;
-        durable::rename(&self.draft, &self.path)?;
-        Ok(self.out.size_bytes())
-    }
-}
 
-impl Drop for ArchiveWriter {
-    fn drop(&mut self) {
-        // Fails if the archive is complete.
-        let _ = fs::remove_file(&self.draft);
+        Ok(self.out.size_bytes())
     }
 }
 
@@ -367,6 +335,9 @@ pub const STATE: &str = "state.snapshot";
 pub(crate) const RECORDS: &str = "machines.redb";
 /// Name of the file with one line for each omission that the records do not show.
 pub(crate) const OMITTED: &str = "omitted.txt";
+/// File in a restored data folder, with the user and the archive. The node logs and deletes it.
+pub(crate) const RESTORED: &str = "restored";
+
 /// Name of the last file.
 const SUMS: &str = "BLAKE3SUMS";
 const FORMAT: u32 = 1;

@@ -5,7 +5,8 @@ mod direct_file;
 mod format;
 mod omissions;
 pub mod provide;
+mod sink;
 
 pub use format::{ArchiveWriter, DESCRIPTION, Description, STATE, describe, read};
-pub(crate) use format::{OMITTED, RECORDS};
+pub(crate) use format::{OMITTED, RECORDS, RESTORED};
 pub(crate) use omissions::Omissions;

@@ -41,7 +41,7 @@ pub const DEFAULT_RATE: NonZeroU32 = NonZeroU32::new(105).unwrap();
 ///
 /// # Errors
 ///
-/// Returns an error and leaves no file if the cluster has no leader, if a node does not respond, or if the archive cannot be written.
+/// Returns an error and leaves no file if the cluster has no leader, if a node that `nodes` names does not respond, or if the archive cannot be written.
 pub async fn create(
     folder: &Path,
     path: &Path,
@@ -50,7 +50,7 @@ pub async fn create(
 ) -> Result<(), Failure> {
     let archive = ArchiveWriter::create(path)?;
     // TCP carries large files with about half the processor time of QUIC.
-    let admin = Admin::preferring(Prefer::Grpc, folder).await?;
+    let admin = Admin::updated(Prefer::Grpc, folder).await?.0;
     let mut archive = Archiver::new(archive, max_rate);
     let written = write_all(&admin, &mut archive, folder, nodes).await;
     admin.close().await;
@@ -67,11 +67,15 @@ pub async fn create(
     } else {
         format!("the machines of the nodes {chosen:?}")
     };
-    println!(
-        "{} contains the data of the cluster and {machines}, in {} MiB",
-        path.display(),
+    let content = format!(
+        "contains the data of the cluster and {machines}, in {} MiB",
         size_bytes.div_ceil(1 << 20)
     );
+    if path == Path::new("-") {
+        eprintln!("the backup {content}");
+    } else {
+        println!("{} {content}", path.display());
+    }
     if let Some(missing) = missing {
         eprintln!("{missing}");
     }
@@ -91,7 +95,17 @@ async fn write_all(
         .filter(|it| it.status != MemberStatus::Joined);
     let members: BTreeSet<u64> = members.map(|it| it.id).collect();
     let chosen = match nodes {
-        Nodes::All => members.clone(),
+        Nodes::All => {
+            // A member that the folder does not know yet is an error below.
+            let asked = members.iter().map(async |id| {
+                (!admin.channels.contains_key(id) || admin.answers(*id).await).then_some(*id)
+            });
+            futures_util::future::join_all(asked)
+                .await
+                .into_iter()
+                .flatten()
+                .collect()
+        }
         Nodes::Some(chosen) => chosen.clone(),
     };
     if let Some(unknown) = chosen.difference(&members).next() {
@@ -116,7 +130,13 @@ async fn write_all(
         })?;
     }
     for id in members.difference(&chosen) {
-        omissions.add(*id, "all machines, because of `--nodes`")?;
+        omissions.add(
+            *id,
+            match nodes {
+                Nodes::All => "all machines, because the node does not answer",
+                Nodes::Some(_) => "all machines, because of `--nodes`",
+            },
+        )?;
     }
     add_latecomers(admin, &mut omissions).await?;
     let added = omissions.added();

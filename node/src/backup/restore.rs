@@ -8,6 +8,7 @@ use std::{
 use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, restore};
 use blixard_services::data_folder::DataFolder;
 
+use crate::archive::RESTORED;
 use crate::{
     Failure,
     admin::recover::alive,
@@ -41,13 +42,9 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
     }
     let is_new = !data.join("identity").exists();
     let opened = DataFolder::open(data, &config.raft.cluster, id)?;
-    let draft = Draft(data.join(DRAFT));
+    // No other restore can use the folder, because the data folder is locked.
+    let draft = durable::Draft::create(data.join(DRAFT))?;
     let done = (|| {
-        // An interrupted restore has left the folder. No other restore can use it, because the data folder is locked.
-        match fs::remove_dir_all(&draft.0) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
         let mut omissions = Omissions::default();
         let machines = extract(path, &draft.0, id, &mut omissions)?;
         let missing = omissions.report()?;
@@ -64,6 +61,11 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
                 _ => {}
             }
         }
+        let user = ["SUDO_USER", "USER"]
+            .into_iter()
+            .find_map(|it| std::env::var(it).ok());
+        let user = user.unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()));
+        durable::write_private(&data.join(RESTORED), &format!("{user}\n{}", path.display()))?;
         durable::sync(data)?;
         Ok((machines, missing))
     })();
@@ -71,6 +73,7 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
         let _ = fs::remove_file(data.join("identity"));
     }
     drop((draft, opened));
+    config.own_data()?;
     let (has_machines, missing) = done?;
     if let Some(missing) = missing {
         eprintln!("{missing}\n");
@@ -149,15 +152,6 @@ fn check_empty(data: &Path, machines_only: bool) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Folder that is deleted on drop.
-struct Draft(PathBuf);
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
 }
 
 /// Folder for the files until all of them were checked.

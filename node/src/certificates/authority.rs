@@ -74,19 +74,11 @@ impl Authority {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(format!("{}: {error}", certificate_file.display()).into()),
         };
-        let key = KeyPair::generate()?;
-        // Digits of the key distinguish the authorities of clusters with the same name.
-        let digits = hex::encode(&key.public_key_raw()[1..5]);
-        let mut params = CertificateParams::default();
-        params.distinguished_name = common_name(format!("{cluster} authority {digits}"));
-        let now = SystemTime::now();
-        set_validity(&mut params, now, now + AUTHORITY_VALIDITY);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let pem = params.self_signed(&key)?.pem() + &earlier;
+        let (certificate, key) = generate(cluster)?;
+        let pem = certificate + &earlier;
         // The key is written last. If the process stops in between, the folder has no authority yet.
         write_private(&certificate_file, &pem)?;
-        write_private(&key_file, &key.serialize_pem())?;
+        write_private(&key_file, &key)?;
         Self::open(folder)
     }
 
@@ -178,6 +170,20 @@ impl fmt::Debug for Authority {
             .field("name", &self.certificate.common_name)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns the certificate and the key of a new authority, in PEM format.
+pub(crate) fn generate(cluster: &str) -> Result<(String, String), Failure> {
+    let key = KeyPair::generate()?;
+    // Digits of the key distinguish the authorities of clusters with the same name.
+    let digits = hex::encode(&key.public_key_raw()[1..5]);
+    let mut params = CertificateParams::default();
+    params.distinguished_name = common_name(format!("{cluster} authority {digits}"));
+    let now = SystemTime::now();
+    set_validity(&mut params, now, now + AUTHORITY_VALIDITY);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
 /// Public key of a kind that this authority supports.

@@ -66,7 +66,7 @@ pub enum Renewed {
     },
 }
 
-/// Renews a certificate if less than a third of its validity remains, with the authority in the folder `authority`.
+/// Renews a certificate if less than a third of its validity remains or it is not valid yet, with the authority in the folder `authority`.
 ///
 /// The file is replaced at once, so that servers and clients with `certificate_files` use the new certificate from the next connection on.
 ///
@@ -88,7 +88,9 @@ pub fn renew(
     let certificate = read()?;
     let (begin, end) = (certificate.valid.start, certificate.valid.end);
     let left = end.duration_since(SystemTime::now()).unwrap_or_default();
-    if left > end.duration_since(begin).unwrap_or_default() / 3 {
+    // A certificate from the future was issued while the clock was wrong.
+    let is_early = begin > SystemTime::now();
+    if !is_early && left > end.duration_since(begin).unwrap_or_default() / 3 {
         return Ok(Renewed::NotDue { until: end });
     }
     let renewed = || {
@@ -102,7 +104,9 @@ pub fn renew(
         Ok(durable::replace(certificate_file, &pem)?)
     };
     renewed().map_err(|error: Failure| {
-        let state = if left.is_zero() {
+        let state = if is_early {
+            "is not valid yet".to_owned()
+        } else if left.is_zero() {
             "has expired".to_owned()
         } else {
             format!("expires in {} hours", left.as_secs() / 3600)
@@ -182,4 +186,4 @@ const DAY: u64 = 24 * 60 * 60;
 const RETRY_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
 
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
-const LONGEST_INTERVAL: Duration = Duration::from_secs(DAY);
+const LONGEST_INTERVAL: Duration = Duration::from_secs(5);

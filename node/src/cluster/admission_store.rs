@@ -387,7 +387,7 @@ fn parsed(found: Result<Found, KvError>) -> Result<Admission> {
 }
 
 /// All changes can be repeated, so that callers retry after every error that a new leader may solve.
-fn failed(error: KvError) -> Status {
+pub(crate) fn failed(error: KvError) -> Status {
     match error {
         KvError::Other(status) => status,
         error => Status::unavailable(error.to_string()),

@@ -1,8 +1,9 @@
 //! [`Dialler`]: connects to the other members of the cluster.
 
-use std::{fmt, fs, path::Path, time::Duration};
+use std::{fmt, time::Duration};
 
 use blixard_raft_transport::{Network, Transport, TransportConfig};
+use blixard_rpc::runner::{self, Carry, DualConfig, Migration, MigrationStrategy, Prefer};
 use blixard_rpc::{
     Channel, NetworkConfig, Pool, Result, Status,
     runner::DualChannel,
@@ -22,6 +23,7 @@ use crate::{
 pub struct Dialler {
     iroh: Option<(IrohConnector, Pool<IrohConnector>)>,
     grpc: Option<(GrpcConnector, Pool<GrpcConnector>)>,
+    preference: Migration,
 }
 
 impl Dialler {
@@ -50,11 +52,8 @@ impl Dialler {
         if let Some(tls) = tls
             && let Some(authorities) = &tls.client_authorities_file
         {
-            let read = |path: &Path| {
-                fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
-            };
-            let client = ClientTls::new(&read(authorities)?)?;
-            // A renewed certificate is used without a restart.
+            let client = ClientTls::authorities_file(authorities)?;
+            // A renewed certificate or authority is used without a restart.
             let client = client.certificate_files(&tls.certificate_file, &tls.key_file)?;
             // Members call each other directly, also on a host that has a proxy for the internet.
             grpc = Some(GrpcConnector::new().tls(client).without_proxy());
@@ -62,6 +61,7 @@ impl Dialler {
         Ok(Self {
             iroh: iroh.map(|it| (it.clone(), Pool::new(it))),
             grpc: grpc.map(|it| (it.clone(), Pool::new(it))),
+            preference: Migration::default(),
         })
     }
 
@@ -89,6 +89,33 @@ impl Dialler {
         Ok(transport)
     }
 
+    /// Sets the transport that all channels use if a member accepts both.
+    pub(crate) fn prefer(&self, prefer: Prefer) {
+        self.preference
+            .set(MigrationStrategy::new(Carry::Both(prefer)));
+    }
+
+    pub(crate) const fn has(&self, transport: runner::Transport) -> bool {
+        match transport {
+            runner::Transport::Iroh => self.iroh.is_some(),
+            runner::Transport::Grpc => self.grpc.is_some(),
+        }
+    }
+
+    /// Returns a channel that uses only one transport.
+    pub(crate) fn connect_over(
+        &self,
+        member: &MemberSettings,
+        transport: runner::Transport,
+    ) -> Result<Channel> {
+        let mut member = member.clone();
+        match transport {
+            runner::Transport::Iroh => member.grpc = None,
+            runner::Transport::Grpc => member.iroh = None,
+        }
+        self.connect(&member)
+    }
+
     /// Returns a channel to a member. If both transports are available, the channel follows the migration of a service.
     ///
     /// # Errors
@@ -100,7 +127,12 @@ impl Dialler {
         let grpc = self.grpc.as_ref().zip(member.grpc_peer()?);
         let grpc = grpc.map(|((_, pool), peer)| pool.channel(peer));
         match (iroh, grpc) {
-            (Some(iroh), Some(grpc)) => Ok(Channel::new(DualChannel::new(iroh, grpc))),
+            (Some(iroh), Some(grpc)) => Ok(Channel::new(DualChannel::with_config(
+                iroh,
+                grpc,
+                DualConfig::default(),
+                self.preference.clone(),
+            ))),
             (Some(iroh), None) => Ok(Channel::new(iroh)),
             (None, Some(grpc)) => Ok(Channel::new(grpc)),
             (None, None) => Err(Status::failed_precondition(format!(

@@ -1,12 +1,15 @@
 //! [`Directory`]: the current members of the cluster, and channels to them.
 
+use std::time::Duration;
 use std::{
     collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, PoisonError},
 };
 
+use blixard_rpc::Code;
 use blixard_rpc::{Channel, Result, Status};
+use blixard_services::node::{NodeHealth as _, NodeHealthClient};
 
 use super::dialler::Dialler;
 use crate::{config::MemberSettings, replica::Replica};
@@ -67,6 +70,19 @@ impl Directory {
         })
     }
 
+    pub(crate) fn dialler(&self) -> &Dialler {
+        &self.0.dialler
+    }
+
+    /// Returns whether another member answers within this time.
+    pub(crate) async fn answers(&self, id: u64, within: Duration) -> bool {
+        let Ok(channel) = self.channel(id) else {
+            return false;
+        };
+        let answer = NodeHealthClient::new(channel).with(within).check().await;
+        !answer.is_err_and(|it| matches!(it.code(), Code::Unavailable | Code::DeadlineExceeded))
+    }
+
     /// Returns the description of a member in the configuration file.
     #[must_use]
     pub fn configured(&self, id: u64) -> Option<&MemberSettings> {
@@ -92,6 +108,11 @@ impl Directory {
     ///
     /// Returns an error if there is no such member, or if this node and the member have no transport in common.
     pub fn channel(&self, id: u64) -> Result<Channel> {
+        if self.0.replica.is_removed() {
+            return Err(Status::failed_precondition(
+                "this node was removed from its cluster: call a member",
+            ));
+        }
         let member = self.member(id)?;
         let mut channels = self
             .0

@@ -1,6 +1,7 @@
 //! [`Gate`]: the layer that checks calls against the roles in the access file and those that the cluster has assigned. It lets the holders
 //! of join tokens call `Join`, and nothing else.
 
+use std::sync::MutexGuard;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
@@ -9,6 +10,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
 
+use blixard_rpc::status::OneLine;
 use blixard_rpc::{
     Dispatch, Layer, Peer, Result, Status,
     call::{KeyId, Request, Response, Standing},
@@ -124,7 +126,7 @@ impl Gate {
     /// Returns whether nodes have a role only because of [`introduce`](Self::introduce).
     #[must_use]
     pub fn has_introduced(&self) -> bool {
-        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        let roles = self.sources();
         !roles.introduced.is_empty()
     }
 
@@ -155,16 +157,20 @@ impl Gate {
         Ok(strangers)
     }
 
+    fn sources(&self) -> MutexGuard<'_, Sources> {
+        self.0.roles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn change(&self, change: impl FnOnce(&mut Sources)) -> Result<(), Failure> {
-        let mut roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut roles = self.sources();
         change(&mut roles);
         roles.peers = Peers::parse(&roles.merged(true)?, "the roles of the cluster")?;
         // The access files of the nodes can differ. A token works on the nodes on which its issuer
         // could create it now.
-        let tokens = roles
-            .admission
-            .tokens()
-            .filter(|it| it.get(ISSUER).is_none_or(|it| roles.is_admin(it)));
+        let tokens = roles.admission.tokens().filter(|it| {
+            it.get(ISSUER)
+                .is_none_or(|it| roles.covers(it, Role::Admin))
+        });
         let keys = tokens.flat_map(|it| it.get(USED).into_iter().chain([it.key()]));
         let keys = keys.filter(|it| !roles.admission.is_removed(it));
         *self
@@ -178,15 +184,58 @@ impl Gate {
 
     /// Returns the key to which the roles of a caller belong. A certificate can prove two keys.
     pub(crate) fn key_of(&self, peer: &Peer) -> Option<String> {
-        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        let roles = self.sources();
         let key = KeyId::of(peer).min_by_key(|key| roles.peers.of_id(key).is_none());
         key.map(|key| key.to_string())
+    }
+
+    /// Returns whether a key has a role.
+    pub(crate) fn covers(&self, key: &str, role: Role) -> bool {
+        self.sources().covers(key, role)
+    }
+
+    /// Returns the name of a peer for people, or else its key.
+    pub(crate) fn name_of(&self, key: &str) -> String {
+        let sources = self.sources();
+        let roles = key.parse().ok().and_then(|key| sources.peers.of_id(&key));
+        roles.map_or(key, |it| &it.name).to_owned()
+    }
+
+    /// Logs an action of the peer with this key.
+    pub(crate) fn audit(&self, key: Option<&str>, action: &str) {
+        let key = key.unwrap_or("unknown");
+        tracing::info!(
+            kind = "audit",
+            caller = key,
+            "{} {}",
+            OneLine(self.name_of(key)),
+            OneLine(action)
+        );
+    }
+
+    /// Returns the id that a caller had, if it is a removed node.
+    pub(crate) fn removed_node(&self, peer: &Peer) -> Option<u64> {
+        let sources = self.sources();
+        KeyId::of(peer).find_map(|key| {
+            let key = key.to_string();
+            sources
+                .admission
+                .removed()
+                .find(|it| it.has_key(&key))?
+                .id()
+        })
+    }
+
+    /// Returns whether a caller may call a method without a role.
+    fn is_exempt(&self, peer: &Peer, path: &str) -> bool {
+        path == JOIN && self.token(peer).is_some()
+            || path == REMOVAL && self.removed_node(peer).is_some()
     }
 
     /// Returns the access file for a new node. It lacks the clients that have joined, because the
     /// file would still list them after their removal.
     pub(crate) fn file_for_node(&self) -> Result<String, Failure> {
-        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        let roles = self.sources();
         roles.merged(false)
     }
 
@@ -196,7 +245,7 @@ impl Gate {
     ///
     /// Returns an error if the access file is invalid.
     pub fn text(&self) -> Result<String, Failure> {
-        let roles = self.0.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        let roles = self.sources();
         roles.merged(true)
     }
 
@@ -213,9 +262,9 @@ impl Gate {
 }
 
 impl Sources {
-    fn is_admin(&self, key: &str) -> bool {
+    fn covers(&self, key: &str, role: Role) -> bool {
         let roles = key.parse().ok().and_then(|key| self.peers.of_id(&key));
-        roles.is_some_and(|it| it.covers(Role::Admin))
+        roles.is_some_and(|it| it.covers(role))
     }
 
     /// Returns the roles from both sources, in the format of the access file.
@@ -307,11 +356,11 @@ impl Layer for Gate {
     }
 
     fn permits(&self, peer: &Peer, path: &str) -> bool {
-        self.0.access.permits(peer, path) || (path == JOIN && self.token(peer).is_some())
+        self.0.access.permits(peer, path) || self.is_exempt(peer, path)
     }
 }
 
-/// Dispatch that requires a role for each call, except for calls of `Join` with a token.
+/// Dispatch that requires a role for each call, except for calls of `Join` with a token and of `Removal`.
 #[derive(Clone, Debug)]
 pub struct Gated<D> {
     guarded: Guarded<Arc<D>>,
@@ -321,7 +370,7 @@ pub struct Gated<D> {
 
 impl<D: Dispatch> Dispatch for Gated<D> {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        if request.method.path() == JOIN && self.gate.token(&request.peer).is_some() {
+        if self.gate.is_exempt(&request.peer, request.method.path()) {
             return self.inner.dispatch(request).await;
         }
         self.guarded.dispatch(request).await
@@ -336,6 +385,7 @@ impl<D: Dispatch> Dispatch for Gated<D> {
     }
 }
 
+const REMOVAL: &str = "/blixard.control.v1.ControlService/Removal";
 const JOIN: &str = "/blixard.cluster.v1.ClusterService/Join";
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use blixard_rpc::{
     method::{MethodDescriptor, ServiceDescriptor},
     status::OneLine,
 };
+use blixard_services::auth::Role;
 use blixard_services::{
     cluster::{
         AddResponse, BackUpResponse, BackupContent, ClusterAdmin, ClusterAdminClient,
@@ -29,6 +30,7 @@ use blixard_services::{
     status::ClusterSource as _,
     vm::{Qemu, VmHost},
 };
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::sleep;
 
 use super::{
@@ -109,13 +111,19 @@ impl ClusterHost {
     ) -> Result<T> {
         let give_up = Instant::now() + ELECTION_PATIENCE;
         loop {
-            let done = match self.0.status.leader() {
+            let leader = self.0.status.leader();
+            let done = match leader {
                 Some(id) if id == self.id() => attempt(id).await,
                 Some(id) => self.0.replica.while_led_by(id, attempt(id)).await.flatten(),
                 None => Err(self.no_leader()),
             };
             match done {
                 Err(status) if status.code() == Code::Unavailable && Instant::now() < give_up => {}
+                // The leader has changed during the operation.
+                Err(status)
+                    if status.code() == Code::FailedPrecondition
+                        && self.0.status.leader() != leader
+                        && Instant::now() < give_up => {}
                 done => return done,
             }
             sleep(PAUSE).await;
@@ -177,13 +185,20 @@ impl ClusterHost {
         }
         let host = self.clone();
         let work = tokio::spawn(async move {
+            let action = action(&operation);
             let done = match operation {
                 Operation::List => return Ok(Outcome::List(host.members().await?)),
                 Operation::CreateToken(token) => {
                     let expires_at = host.store_token(&token).await?;
+                    host.audit(&action);
                     return Ok(Outcome::Token(expires_at));
                 }
-                Operation::Join(token) => return Ok(Outcome::Joined(host.admit(token).await?)),
+                Operation::Join(token) => {
+                    let key = token.peer.key.clone();
+                    let joined = host.admit(token).await?;
+                    host.0.gate.audit(Some(&key), &action);
+                    return Ok(Outcome::Joined(joined));
+                }
                 Operation::Enter(id) => host.enter(id).await?,
                 Operation::Add(member) => host.add_member(&member).await?,
                 Operation::Remove(id) => host.remove_member(id).await?,
@@ -196,10 +211,49 @@ impl ClusterHost {
                     ));
                 }
             };
+            if done {
+                host.audit(&action);
+            }
             Ok(Outcome::Done(done))
         });
         let done = work.await;
         done.map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    fn audit(&self, action: &str) {
+        self.0.gate.audit(self.caller(), action);
+    }
+
+    /// Checks that a majority of the other voters answers now. Heartbeats notice a failure only later.
+    async fn check_quorum_without(&self, id: u64) -> Result<()> {
+        let members = self.0.replica.membership().members().into_iter();
+        let voters: Vec<_> = members
+            .filter(|it| it.1.is_voter && it.0 != id)
+            .map(|it| it.0)
+            .collect();
+        let ask = |id| async move {
+            (
+                id,
+                id == self.id()
+                    || self
+                        .0
+                        .directory
+                        .answers(id, self.0.replica.patience())
+                        .await,
+            )
+        };
+        let mut answers: FuturesUnordered<_> = voters.iter().copied().map(ask).collect();
+        let mut silent = voters.clone();
+        while !silent.is_empty() && silent.len() * 2 >= voters.len() {
+            let Some((voter, has_answered)) = answers.next().await else {
+                return Err(Status::failed_precondition(format!(
+                    "without node {id}, the voters {voters:?} would have no majority, because \
+                     {silent:?} cannot be reached: start or remove those first; nothing was changed"
+                )));
+            };
+            silent.retain(|it| !has_answered || *it != voter);
+        }
+        Ok(())
     }
 
     fn id(&self) -> u64 {
@@ -371,6 +425,7 @@ impl ClusterHost {
         self.0.admissions.current().await?;
         let member = self.member(id);
         if member.is_some() {
+            self.check_quorum_without(id).await?;
             if id == self.id() {
                 self.hand_over().await?;
                 return Err(Status::unavailable("another member becomes the leader"));
@@ -558,6 +613,7 @@ impl ClusterHost {
         let without = copied.without_snapshots.iter().map(|name| {
             format!("the backup contains the disks of the machine {name}, but not its snapshots, because it runs")
         });
+        self.audit("takes a backup of the machines");
         Ok(provide::send(outside.chain(without).collect(), files))
     }
 
@@ -571,13 +627,20 @@ impl ClusterHost {
 
 impl ClusterAdmin for ClusterHost {
     async fn list(&self) -> Result<ListResponse> {
-        if self.0.status.leader().is_none() {
-            return self.members().await;
+        let mut list = match self.0.status.leader() {
+            None => self.members().await?,
+            Some(_) => match self.perform(Operation::List).await? {
+                Outcome::List(list) => list,
+                _ => return Err(unexpected()),
+            },
+        };
+        if self
+            .caller()
+            .is_some_and(|key| !self.0.gate.covers(key, Role::Operator))
+        {
+            list.clients.clear();
         }
-        match self.perform(Operation::List).await? {
-            Outcome::List(list) => Ok(list),
-            _ => Err(unexpected()),
-        }
+        Ok(list)
     }
 
     async fn add(&self, member: NewMember) -> Result<AddResponse> {
@@ -649,6 +712,7 @@ impl ClusterAdmin for ClusterHost {
                 let description = archive::describe(&self.0.transport.config().cluster);
                 let state = Provided::state(archive::STATE, self.0.replica.back_up().await?);
                 let description = Provided::text(archive::DESCRIPTION, description);
+                self.audit("takes a backup of the replicated data");
                 Ok(provide::send(Vec::new(), vec![description, state]))
             }
             BackupContent::Machines => self.back_up_machines().await,
@@ -682,7 +746,11 @@ impl ClusterAdmin for ClusterHost {
         }
         let caller = cx.metadata().get(CALLER).filter(|it| peers::is_key(it));
         let outcome = self
-            .called_by(caller.map(str::to_owned))
+            .called_by(
+                caller
+                    .map(str::to_owned)
+                    .or_else(|| self.1.clone().filter(|_| enters)),
+            )
             .lead(operation)
             .await?;
         Ok(ForwardResponse { outcome })
@@ -695,7 +763,9 @@ impl Tokens for ClusterHost {
     }
 
     async fn revoke(&self, id: String) -> Result<TokenInfo> {
-        self.tokens(Some(id)).await?.pop().ok_or_else(unexpected)
+        let token = self.tokens(Some(id)).await?.pop().ok_or_else(unexpected)?;
+        self.audit(&format!("has revoked the token {}", token.id));
+        Ok(token)
     }
 
     async fn forward(&self, revoke: Option<String>) -> Result<Vec<TokenInfo>> {
@@ -713,11 +783,18 @@ impl Tokens for ClusterHost {
     }
 }
 
-/// Serves [`ClusterAdmin`] with the identity of each caller, which most of its methods do not
+/// Serves [`ClusterAdmin`] and [`Tokens`] with the identity of each caller, which most methods do not
 /// receive.
 impl Dispatch for ClusterHost {
     async fn dispatch(&self, request: Request) -> Result<Response> {
         let host = self.called_by(self.0.gate.key_of(&request.peer));
+        if request
+            .method
+            .descriptor()
+            .is_some_and(|it| it.service().name == tokens::TokensService::descriptor().name)
+        {
+            return tokens::TokensServer::new(host).dispatch(request).await;
+        }
         ClusterAdminServer::new(host).dispatch(request).await
     }
 
@@ -741,6 +818,26 @@ impl fmt::Debug for ClusterHost {
 impl fmt::Debug for Parts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Parts").finish_non_exhaustive()
+    }
+}
+
+/// Describes a completed operation for the log.
+fn action(operation: &Operation) -> String {
+    match operation {
+        Operation::CreateToken(it) => format!(
+            "has created the token {} for the role {:?}",
+            tokens::id_of(&it.key),
+            it.token.role
+        ),
+        Operation::Join(it) => format!("has joined with the token {}", tokens::id_of(&it.key)),
+        Operation::Enter(id) | Operation::Add(NewMember { id, .. }) => {
+            format!("has added node {id}")
+        }
+        Operation::Remove(id) => format!("has removed node {id}"),
+        Operation::Replace(id) => format!("has replaced node {id}"),
+        Operation::Transfer(id) => format!("has made node {id} the leader"),
+        Operation::Revoke(client) => format!("has removed the client {client}"),
+        Operation::List | Operation::Unknown => String::new(),
     }
 }
 

@@ -12,6 +12,7 @@ use clap::{
     value_parser,
 };
 
+use crate::admin::hosts;
 use crate::{Failure, admin::member};
 
 /// Lists and changes the members of a cluster
@@ -38,8 +39,13 @@ impl MemberCommand {
     pub fn folder(&self) -> Option<PathBuf> {
         let folder = match &self.action {
             Action::Ls { folder } => folder,
-            Action::Add { node, .. } | Action::Replace(node) | Action::Lead(node) => &node.folder,
-            Action::Rm(peer) => &peer.folder,
+            Action::Add { node, .. }
+            | Action::Replace(node)
+            | Action::Lead(node)
+            | Action::Drain(node)
+            | Action::Lost(node)
+            | Action::Address { node, .. } => &node.folder,
+            Action::Rm { peer, .. } => &peer.folder,
         };
         folder.as_ref().or(self.cluster.as_ref()).cloned()
     }
@@ -73,7 +79,18 @@ impl MemberCommand {
                 };
                 member::add(folder, new).await
             }
-            Action::Rm(peer) => member::remove(folder, &peer.value).await,
+            Action::Rm { peer, force } => match peer.value.parse() {
+                Ok(id) => hosts::remove(folder, id, force).await,
+                Err(_) => member::remove(folder, &peer.value).await,
+            },
+            Action::Drain(node) => hosts::drain(folder, node.value).await,
+            Action::Lost(node) => hosts::lose(folder, node.value).await,
+            Action::Address {
+                node,
+                host,
+                iroh,
+                grpc,
+            } => hosts::set_address(folder, node.value, host, [iroh, grpc]).await,
             Action::Replace(node) => member::replace(folder, node.value).await,
             Action::Lead(node) => member::lead(folder, node.value).await,
         }
@@ -105,7 +122,36 @@ enum Action {
     },
     /// Removes a node, or the roles of a client; the ID of a client is its name or key
     #[command(after_help = "Examples:\n  blixard member rm 3")]
-    Rm(Operand<String>),
+    Rm {
+        #[command(flatten)]
+        peer: Operand<String>,
+        /// Also removes a node with machines, which keep running there
+        #[arg(long)]
+        force: bool,
+    },
+    /// Moves all machines of a node to other nodes
+    #[command(after_help = "Examples:\n  blixard member drain 3")]
+    Drain(Operand<u64>),
+    /// Removes a node that is gone, so that its machines can be created elsewhere
+    ///
+    /// Switch the host off first. If it is only cut off, its machines run until it reaches the cluster again.
+    #[command(after_help = "Examples:\n  blixard member lost 3")]
+    Lost(Operand<u64>),
+    /// Changes the address of a node that already listens there
+    #[command(after_help = "Examples:\n  blixard member address 3 --host 192.0.2.7")]
+    Address {
+        #[command(flatten)]
+        node: Operand<u64>,
+        /// New host name or IP address, with the same ports
+        #[arg(long, required_unless_present_any = ["iroh", "grpc"])]
+        host: Option<String>,
+        /// New address for iroh
+        #[arg(long, value_name = "IP:PORT")]
+        iroh: Option<String>,
+        /// New address for gRPC
+        #[arg(long, value_name = "URL")]
+        grpc: Option<String>,
+    },
     /// Replaces a node that has lost its data
     #[command(after_help = "Examples:\n  blixard member replace 2")]
     Replace(Operand<u64>),

@@ -75,7 +75,7 @@ pub enum NodeCommand {
     Backup {
         /// Folder that `init` or `join` has created
         folder: PathBuf,
-        /// New file for the backup
+        /// New file for the backup, or - for standard output
         archive: PathBuf,
         /// Nodes whose machines the backup contains: `all`, `none`, or ids such as `1,3`
         #[arg(long, value_name = "IDS", default_value = "all", value_parser = nodes)]
@@ -114,6 +114,15 @@ pub enum NodeCommand {
         /// Turns the data of this node into a cluster of its own
         #[arg(long)]
         force: bool,
+    },
+    /// Replaces the certificate authority of a running cluster
+    ///
+    /// Folders of other clients get new certificates with their next command. Programs that use copies of these files need new copies.
+    #[command(after_help = "Examples:\n  blixard node replace-authority demo")]
+    ReplaceAuthority {
+        /// Folder that `init` or `join` has created
+        #[arg(default_value_os_t = default_folder())]
+        folder: PathBuf,
     },
 }
 
@@ -162,6 +171,7 @@ impl NodeCommand {
                 file,
                 machines_only,
             } => restore::run(&archive, &file, machines_only).await,
+            Self::ReplaceAuthority { folder } => crate::admin::authority::replace(&folder).await,
             Self::Recover { file, force } => recover::run(&file, force).await,
         }
     }

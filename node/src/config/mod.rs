@@ -8,6 +8,7 @@ mod settings;
 
 pub(crate) use file::ConfigFile;
 pub(crate) use rebinding::PageSettings;
+pub(crate) use settings::over_both;
 pub use settings::{
     Carry, ImageSettings, MemberSettings, NodeConfig, NodeSettings, RaftSettings, VmSettings,
 };

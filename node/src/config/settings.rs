@@ -165,6 +165,21 @@ struct File {
     _dual: Option<IgnoredAny>,
     #[serde(rename = "limits")]
     _limits: Option<IgnoredAny>,
+    #[serde(default)]
+    transport: TransportSection,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct TransportSection {
+    pinned: bool,
+}
+
+impl ConfigFile {
+    /// Returns whether the transports in the file override those that the cluster has chosen.
+    pub(crate) fn is_pinned(&self) -> Result<bool, String> {
+        self.parse::<File>().map(|it| it.transport.pinned)
+    }
 }
 
 /// The section `vm`: [`VmSettings`], and a part of [`ExternalHosts`].
@@ -307,6 +322,25 @@ impl NodeConfig {
         folder.unwrap_or(&self.node.data).to_owned()
     }
 
+    /// After a command of root, gives the data folder to the user who can read the key of the node.
+    pub(crate) fn own_data(&self) -> std::io::Result<()> {
+        let tls = self
+            .runner
+            .grpc
+            .as_ref()
+            .and_then(|it| Some(&it.tls.as_ref()?.key_file));
+        let key = self
+            .runner
+            .iroh
+            .secret_key_file
+            .as_ref()
+            .or(tls)
+            .filter(|it| it.exists());
+        key.map_or(Ok(()), |key| {
+            crate::durable::own_like(&self.node.data.canonicalize()?, key)
+        })
+    }
+
     /// Returns the transport for calls to other members.
     #[must_use]
     pub fn carry(&self) -> Mode {
@@ -404,7 +438,7 @@ impl MemberSettings {
 
 /// Serves a service over both transports, unless the file configures it. Clients use either transport. Other nodes fetch images over iroh,
 /// and the holders of join tokens connect over iroh.
-fn over_both(migration: MigrationStrategy, service: &str) -> MigrationStrategy {
+pub(crate) fn over_both(migration: MigrationStrategy, service: &str) -> MigrationStrategy {
     if migration.services().any(|(name, _)| name == service) {
         return migration;
     }
@@ -416,7 +450,16 @@ const CLUSTER: &str = "blixard.cluster.v1.ClusterService";
 const IMAGES: &str = "blixard.image.v1.ImageService";
 
 /// Sections of the file that `RunnerConfig` does not read.
-const OWN: [&str; 7] = ["log", "page", "node", "members", "raft", "vm", "images"];
+const OWN: [&str; 8] = [
+    "transport",
+    "log",
+    "page",
+    "node",
+    "members",
+    "raft",
+    "vm",
+    "images",
+];
 
 fn binary() -> PathBuf {
     "qemu-system-x86_64".into()

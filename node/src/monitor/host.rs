@@ -14,17 +14,20 @@ use rustix::{
 };
 use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 
+use crate::certificates::Holder;
 use crate::program::VERSION;
 
 pub(crate) struct Host {
     /// The data folder. The lock lets only one thread wait for a disk that does not respond.
     data: Arc<Mutex<PathBuf>>,
     started_unix_seconds: u64,
+    certificates: Holder,
 }
 
 impl Host {
-    pub(crate) fn new(data: PathBuf) -> Self {
+    pub(crate) fn new(data: PathBuf, certificates: Holder) -> Self {
         Self {
+            certificates,
             data: Arc::new(Mutex::new(data)),
             started_unix_seconds: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
         }
@@ -50,6 +53,13 @@ impl Host {
                 "blixard_node_disk_size_bytes",
                 "Size of the disk of the data folder.",
                 bytes(|it| it.f_blocks),
+            ),
+            (
+                "blixard_node_certificate_expiry_time_seconds",
+                "End of the validity of the TLS certificate, since 1970.",
+                self.certificates
+                    .expiry()
+                    .and_then(|it| Some(it.duration_since(UNIX_EPOCH).ok()?.as_secs())),
             ),
             (
                 "process_start_time_seconds",

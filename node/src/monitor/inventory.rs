@@ -76,3 +76,14 @@ pub(crate) const STATES: [(VmState, &str); 10] = [
     (VmState::Migrating, "migrating"),
     (VmState::Deleting, "deleting"),
 ];
+
+/// Returns all machines of a node as the caller sees them, and the version of the first page.
+pub(crate) async fn all_machines(host: &impl Vms) -> blixard_rpc::Result<(Vec<Vm>, u64)> {
+    let mut list = host.list(String::new()).await?;
+    while !list.next_page.is_empty() {
+        let next = host.list(list.next_page).await?;
+        list.vms.extend(next.vms);
+        list.next_page = next.next_page;
+    }
+    Ok((list.vms, list.version))
+}

@@ -13,4 +13,5 @@ mod watch;
 
 pub(crate) use events::Events;
 pub(crate) use host::Host;
+pub(crate) use overview::Others;
 pub(crate) use watch::watch;

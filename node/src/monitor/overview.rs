@@ -1,5 +1,6 @@
 //! The content of the status page.
 
+use blixard_services::vm::Vm;
 use blixard_services::{
     image::ImageState,
     node::ServingState,
@@ -21,11 +22,30 @@ pub(crate) const ASSETS: [(&str, &str, &str); 3] = [
     ("/page.js", "text/javascript", include_str!("page.js")),
 ];
 
+/// The other members, as this node finds them.
+#[derive(Default)]
+pub(crate) struct Others {
+    /// Members that answer. `None` if they were not asked.
+    pub(crate) answering: Option<Vec<u64>>,
+    /// Machines as a viewer sees them, with their nodes.
+    pub(crate) machines: Vec<(u64, Vm)>,
+}
+
 /// Returns the rows of the tables in `page.html`, by the ids of the tables.
-pub(crate) async fn overview(sources: &Sources, events: &Events) -> Value {
-    let (mut machines, mut images) = (Vec::new(), Vec::new());
+pub(crate) async fn overview(sources: &Sources, events: &Events, others: Others) -> Value {
+    let (mut machines, mut images) = (others.machines, Vec::new());
     if let Some(host) = &sources.machines {
-        machines.extend(inventory::machines(host).await.iter().map(|vm| {
+        machines.extend(
+            inventory::machines(host)
+                .await
+                .into_iter()
+                .map(|vm| (sources.transport.id(), vm)),
+        );
+    }
+    machines.sort_by(|a, b| a.1.name.cmp(&b.1.name));
+    let machines: Value = machines
+        .iter()
+        .map(|(node, vm)| {
             let size = format!("{} CPU, {}", vm.spec.cpus, mib(vm.spec.memory_bytes));
             row(
                 has_problem(vm),
@@ -34,10 +54,11 @@ pub(crate) async fn overview(sources: &Sources, events: &Events) -> Value {
                     state_name(vm.state),
                     &size,
                     vm.reason.as_ref().map_or("", |it| &it.message),
+                    &node.to_string(),
                 ],
             )
-        }));
-    }
+        })
+        .collect();
     if let Some(host) = &sources.images {
         images.extend(inventory::images(host).await.iter().map(|it| {
             row(
@@ -60,12 +81,12 @@ pub(crate) async fn overview(sources: &Sources, events: &Events) -> Value {
     json!({
         "title": format!("Node {} of {}: {}", config.id, config.cluster, serving(health.state)),
         "version": VERSION,
-        "tables": { "components": components, "members": members(sources), "machines": machines, "images": images },
+        "tables": { "components": components, "members": members(sources, others.answering.as_deref()), "machines": machines, "images": images },
         "events": events.recent(),
     })
 }
 
-fn members(sources: &Sources) -> Value {
+fn members(sources: &Sources, answering: Option<&[u64]>) -> Value {
     let (cluster, peers) = (
         sources.cluster.cluster().unwrap_or_default(),
         sources.transport.status(),
@@ -81,7 +102,11 @@ fn members(sources: &Sources) -> Value {
             Reachability::Reachable => (false, "reachable"),
             Reachability::Suspect => (true, "suspect"),
             Reachability::Unreachable => (true, "unreachable"),
-            _ => (false, "not checked"),
+            _ => match answering.map(|it| it.contains(&member.id)) {
+                Some(true) => (false, "reachable"),
+                Some(false) => (true, "unreachable"),
+                None => (false, "not checked"),
+            },
         };
         let route = peers
             .iter()

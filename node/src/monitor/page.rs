@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
+use blixard_rpc::dispatch::BoxFuture;
 use blixard_rpc::observe::Metrics;
 use http_body_util::Full;
 use hyper::{
@@ -14,6 +15,7 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 
+use super::overview::Others;
 use super::{
     events::Events,
     host::Host,
@@ -32,6 +34,7 @@ pub async fn serve(address: SocketAddr, sources: Arc<Sources>) -> std::io::Resul
         sources,
         events: Events::default(),
         host: None,
+        others: Box::new(|| Box::pin(async { Others::default() })),
         settings: PageSettings::default(),
     }
     .serve(address)
@@ -43,6 +46,7 @@ pub(crate) struct Site {
     pub(crate) sources: Arc<Sources>,
     pub(crate) events: Events,
     pub(crate) host: Option<Host>,
+    pub(crate) others: Box<dyn Fn() -> BoxFuture<'static, Others> + Send + Sync>,
     pub(crate) settings: PageSettings,
 }
 
@@ -66,7 +70,9 @@ impl Site {
             }
             "/page.json" => Some((
                 "application/json",
-                overview(&self.sources, &self.events).await.to_string(),
+                overview(&self.sources, &self.events, (self.others)().await)
+                    .await
+                    .to_string(),
             )),
             _ => ASSETS
                 .iter()

@@ -1,5 +1,6 @@
 //! [`Replica`]: the Raft engine of a member and its copy of the key-value store.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -56,6 +57,7 @@ pub struct Replica {
     addresses: BTreeMap<u64, String>,
     /// Each read and write holds a permit while it uses the engine. [`retire`](Self::retire) takes all permits.
     calls: Semaphore,
+    is_removed: AtomicBool,
     /// Ends when the replica is dropped.
     _maintenance: JoinSet<()>,
 }
@@ -131,6 +133,7 @@ impl Replica {
             membership,
             addresses,
             calls: Semaphore::new(ALL_CALLS as usize),
+            is_removed: AtomicBool::new(false),
             _maintenance: maintenance,
         })
     }
@@ -193,6 +196,31 @@ impl Replica {
     pub async fn view(&self) -> Result<View, KvError> {
         self.confirm().await?;
         self.reader.view().map_err(failed)
+    }
+
+    /// Returns the copy of this member, which may be outdated.
+    pub(crate) fn local_view(&self) -> std::io::Result<View> {
+        self.reader.view()
+    }
+
+    /// Returns the id of the data folder.
+    pub(crate) fn store_id(&self) -> String {
+        self.folder.id().to_string()
+    }
+
+    /// Returns the time in which a running member accepts a connection and answers.
+    pub(crate) fn patience(&self) -> Duration {
+        (2 * self.transport.config().election_timeout).max(Duration::from_secs(2))
+    }
+
+    /// Stops or resumes the elections of a node that the cluster has removed.
+    pub(crate) fn set_removed(&self, is_removed: bool) {
+        self.is_removed.store(is_removed, Ordering::Relaxed);
+        self.raft.runtime_config().elect(!is_removed);
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
     }
 
     /// Prepares a planned stop of the engine: transfers the leadership, and waits for the reads and writes in flight. Later calls are

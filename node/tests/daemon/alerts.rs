@@ -6,7 +6,7 @@ use std::{
     net::TcpStream,
     path::PathBuf,
     process::Command,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use blixard_harness::{
@@ -14,7 +14,13 @@ use blixard_harness::{
     tools::{find, installed},
 };
 use blixard_node::replica::api::{Node as _, NodeClient};
-use blixard_node::{init::init, member, status::Admin};
+use blixard_node::{
+    authority::{Authority, KEY_FILE},
+    certificates,
+    init::init,
+    member,
+    status::Admin,
+};
 use blixard_rpc::Code;
 use blixard_services::{
     cluster::ClusterAdmin as _,
@@ -133,6 +139,23 @@ async fn faults_of_files_and_of_the_process_raise_alerts() {
     fs::write(&disk, [2; 8192]).unwrap();
     let metrics = node.exports(r#"images{state="changed"} 1"#).await;
     promtool.check(&folder, &metrics, &["ImageChanged"]);
+
+    // Without the key of the authority, the node cannot renew this certificate.
+    let authority = Authority::open(folder.path()).unwrap();
+    fs::remove_file(folder.path().join(KEY_FILE)).unwrap();
+    let names = ["node-1".to_owned(), "127.0.0.1".to_owned()];
+    certificates::create(
+        &folder.path().join("1"),
+        &names,
+        &authority,
+        Duration::from_secs(3600),
+    )
+    .unwrap();
+    promtool.check(
+        &folder,
+        &node.exports("expiry_time").await,
+        &["CertificateExpires"],
+    );
 
     let snapshots = folder.path().join("1/data/raft/snapshots");
     fs::remove_dir_all(&snapshots).unwrap();
@@ -313,7 +336,14 @@ fn samples(metrics: &str) -> BTreeMap<String, f64> {
             Some((name, labels)) => format!("{name}{{job=\"blixard\",{labels}"),
             None => format!("{series}{{job=\"blixard\"}}"),
         };
-        (series, value.parse().unwrap())
+        // The clock of promtool begins in 1970.
+        let is_time = series.contains("_time_seconds");
+        let now = if is_time {
+            UNIX_EPOCH.elapsed().unwrap()
+        } else {
+            Duration::ZERO
+        };
+        (series, value.parse::<f64>().unwrap() - now.as_secs() as f64)
     };
     lines
         .filter_map(|it| it.rsplit_once(' '))

@@ -9,8 +9,9 @@ use blixard_rpc::{method::ServiceDescriptor, reflection::ReflectionClient};
 
 use crate::cluster;
 
-fn own() -> [&'static ServiceDescriptor; 3] {
+fn own() -> [&'static ServiceDescriptor; 4] {
     [
+        blixard_node::control::ControlService::descriptor(),
         KvService::descriptor(),
         NodeService::descriptor(),
         TokensService::descriptor(),

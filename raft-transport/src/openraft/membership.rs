@@ -237,6 +237,30 @@ where
         self.admit(id, info).await
     }
 
+    /// Changes the addresses of a member. Its key and its data folder stay, so no other node can answer for it.
+    ///
+    /// # Errors
+    /// - `NOT_FOUND` if there is no such member, and `ALREADY_EXISTS` if it has another key
+    /// - `FAILED_PRECONDITION` if this member is not the leader
+    pub async fn relocate(&self, id: MemberId, mut info: MemberInfo) -> Result<()> {
+        let _turn = self.turn().await?;
+        let known = self
+            .leading()?
+            .membership_config
+            .get_node(&id)
+            .map(MemberInfo::from);
+        let known = known.ok_or_else(|| Status::not_found(format!("there is no member {id}")))?;
+        check_same(id, Some(&known), &info)?;
+        for name in ["key", "store", "tls"] {
+            if let Some(value) = known.field(name) {
+                info = info.with_field(name, value);
+            }
+        }
+        self.change(ChangeMembers::SetNodes([(id, info.into())].into()), true)
+            .await
+            .map(drop)
+    }
+
     /// Transfers the leadership to another voter, and waits until it leads.
     ///
     /// # Errors
@@ -262,13 +286,21 @@ where
             .map_err(stopped)?;
         let wait = self.raft.wait(Some(PATIENCE));
         let leads = wait
-            .metrics(|it| it.current_leader == Some(id), "the member leads")
+            .metrics(
+                |it| it.current_leader.is_some() && it.current_term > metrics.current_term,
+                "a member was elected",
+            )
             .await;
-        leads.map(drop).map_err(|_| {
-            Status::unavailable(format!(
-                "member {id} has not become the leader within {PATIENCE:?}: see its log, and repeat the transfer"
-            ))
-        })
+        // Another member wins if this one lacks the latest entries.
+        leads
+            .ok()
+            .filter(|it| it.current_leader == Some(id))
+            .map(drop)
+            .ok_or_else(|| {
+                Status::unavailable(format!(
+                    "member {id} has not become the leader: see its log, and repeat the transfer"
+                ))
+            })
     }
 
     /// Transfers the leadership before a planned stop, so that the cluster needs no election timeout. The next leader is the first voter that

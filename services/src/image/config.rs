@@ -29,10 +29,12 @@ pub struct ImageConfig {
     pub(super) users: Users,
     /// Nodes from which images may be fetched. `None` if neither roles nor providers are configured.
     providers: Option<Vec<Provider>>,
+    pub(super) members: Members,
     pub(super) relays: Vec<String>,
     any_provider: bool,
 }
 
+pub(super) type Members = Arc<dyn Fn() -> Vec<Provider> + Send + Sync>;
 pub(super) type ReaderCheck = Arc<dyn Fn(&Word) -> bool + Send + Sync>;
 /// Returns the users of images as pairs of hash and user, or `None` if they are not known yet.
 pub(super) type Users = Arc<dyn Fn() -> Option<Vec<(String, String)>> + Send + Sync>;
@@ -53,6 +55,7 @@ impl ImageConfig {
             may: None,
             users: Arc::new(|| Some(Vec::new())),
             providers: None,
+            members: Arc::new(Vec::new),
             relays: Vec::new(),
             any_provider: false,
         }
@@ -90,6 +93,15 @@ impl ImageConfig {
     #[must_use]
     pub fn providers(mut self, providers: impl IntoIterator<Item = Provider>) -> Self {
         self.providers.get_or_insert_default().extend(providers);
+        self
+    }
+
+    /// Sets a function that returns further [`providers`](Self::providers) which change at run time,
+    /// such as the members of a cluster.
+    #[must_use]
+    pub fn members(mut self, members: impl Fn() -> Vec<Provider> + Send + Sync + 'static) -> Self {
+        self.providers.get_or_insert_default();
+        self.members = Arc::new(members);
         self
     }
 

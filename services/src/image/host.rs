@@ -77,7 +77,10 @@ impl ImageHost {
     pub async fn open(config: ImageConfig, endpoint: Endpoint) -> Result<Self> {
         let providers = config.limited_providers();
         let providers = providers.map(|known| Providers::new(known, &config.relays));
-        let net = Net::new(endpoint, providers.transpose()?);
+        let providers = providers
+            .transpose()?
+            .map(|it| it.with_members(Arc::clone(&config.members)));
+        let net = Net::new(endpoint, providers);
         let gate = Gate::default();
         let storage = ImageStore::open(config, gate.clone()).await?;
         let may = Permissions {

@@ -31,7 +31,15 @@ use tokio::time::{Instant, sleep};
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> Outcome<()> {
     let args: Vec<String> = env::args().skip(1).collect();
-    let parts = ["idle", "backup", "replace", "restart", "operate"];
+    let parts = [
+        "idle",
+        "backup",
+        "replace",
+        "restart",
+        "transport",
+        "list",
+        "operate",
+    ];
     let options = Options::parse(&args, &parts, &["--mib N", "--archives FOLDER"])?;
     if options.has("--list") {
         return Ok(());
@@ -57,9 +65,17 @@ async fn main() -> Outcome<()> {
     if wanted("restart") {
         cluster.restart(mib).await;
     }
+    if wanted("transport") {
+        cluster.move_transports().await;
+    }
+    if wanted("list") {
+        let mut cluster = Cluster::start().await;
+        for count in [200, 2000] {
+            cluster.list_with_dead_host(count).await;
+        }
+    }
     if wanted("operate") {
-        let machines = cluster.create_machines().await;
-        cluster.list().await;
+        let machines = cluster.create_machines(200).await;
         cluster.roll(&machines).await;
     }
     Ok(())

@@ -10,9 +10,12 @@ use std::{
     time::Duration,
 };
 
-use blixard_node::kv::{Kv as _, KvClient};
+use blixard_node::{
+    admin::transport,
+    kv::{Kv as _, KvClient},
+};
 use blixard_raft_cluster::show::{applied, elected};
-use blixard_rpc::Context;
+use blixard_rpc::{Context, runner::Transport};
 use blixard_services::vm::{Change, VmState, Vms as _, VmsClient};
 use blixard_tests::{nano::nano, tools::root};
 use tokio::{
@@ -25,11 +28,11 @@ use crate::Cluster;
 
 impl Cluster {
     /// Creates machines, and returns the client of each machine's node with its name.
-    pub(crate) async fn create_machines(&self) -> Vec<(VmsClient, String)> {
+    pub(crate) async fn create_machines(&self, count: usize) -> Vec<(VmsClient, String)> {
         let guest = self.folder.path().join("images/nano.elf");
         fs::copy(root().join("services/guest/nano.elf"), guest).unwrap();
         let mut machines = Vec::new();
-        for (number, channel) in (0..MACHINES).zip(self.admin.channels.values().cycle()) {
+        for (number, channel) in (0..count).zip(self.admin.channels.values().cycle()) {
             let (vms, name) = (VmsClient::new(channel.clone()), format!("m{number}"));
             vms.create(name.clone(), nano(), Change::default())
                 .await
@@ -40,7 +43,7 @@ impl Cluster {
     }
 
     /// Measures the whole process of `blixard vm ls`.
-    pub(crate) async fn list(&self) {
+    pub(crate) async fn list(&self, count: usize, hosts: &str) {
         let program = Path::new(env!("CARGO_BIN_EXE_whole_node")).with_file_name("blixard");
         if !program.exists() {
             return println!(
@@ -58,15 +61,54 @@ impl Cluster {
             times.push(began.elapsed());
             assert_eq!(
                 String::from_utf8_lossy(&output.stdout).lines().count(),
-                MACHINES + 1,
+                count + 1,
                 "{output:?}"
             );
         }
         times.sort();
         println!(
-            "vm ls with {MACHINES} machines: median {:.0?}, at most {:.0?}",
+            "vm ls with {count} machines, {hosts}: median {:.0?}, at most {:.0?}",
             times[5], times[10]
         );
+    }
+
+    /// Compares `blixard vm ls` with all hosts, and with one that is silent.
+    pub(crate) async fn list_with_dead_host(&mut self, count: usize) {
+        self.create_machines(count).await;
+        sleep(crate::SETTLE).await;
+        self.list(count, "all hosts").await;
+        self.processes.stop(3).await.unwrap();
+        sleep(crate::SETTLE).await;
+        self.list(count, "one dead host").await;
+        self.processes.kill(3).await.unwrap();
+        self.processes.start(&self.layout, 3).await.unwrap();
+        sleep(crate::SETTLE).await;
+    }
+
+    /// Moves the cluster to iroh and back while clients write.
+    pub(crate) async fn move_transports(&self) {
+        for to in [Transport::Iroh, Transport::Grpc] {
+            let (mut writers, is_done) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+            for (key, channel) in (0..crate::WRITERS).zip(self.admin.channels.values().cycle()) {
+                writers.spawn(write(
+                    vec![KvClient::new(channel.clone())],
+                    key,
+                    Arc::clone(&is_done),
+                ));
+            }
+            let wanted = transport::new_move(to, &[], Duration::from_secs(2)).unwrap();
+            transport::run(&self.admin, &wanted, false, |line| println!("  {line}"))
+                .await
+                .unwrap();
+            // Raft leaves its fallback only now.
+            sleep(Duration::from_secs(2)).await;
+            is_done.store(true, Ordering::Relaxed);
+            println!(
+                "move to {}: {}",
+                to.name(),
+                summary(&writers.join_all().await)
+            );
+        }
     }
 
     /// Restarts one node after the other while machines run and clients write.
@@ -98,15 +140,10 @@ impl Cluster {
         is_done.store(true, Ordering::Relaxed);
         let written = writers.join_all().await;
         let after = processes(machines).await;
-        let mut done: Vec<_> = written.iter().flat_map(|it| &it.done).collect();
-        done.sort();
-        let gap = done.windows(2).map(|it| *it[1] - *it[0]).max().unwrap();
         println!(
-            "{ROUNDS} rolling restarts: {} of {RUNNING} machines restarted; {} writes failed, {} succeeded; longest gap {gap:.2?}; slowest write {:.2?}; slowest SIGTERM {slowest_stop:.2?}",
+            "{ROUNDS} rolling restarts: {} of {RUNNING} machines restarted; {}; slowest SIGTERM {slowest_stop:.2?}",
             before.iter().zip(&after).filter(|(a, b)| a != b).count(),
-            written.iter().map(|it| it.failed).sum::<usize>(),
-            done.len(),
-            written.iter().map(|it| it.longest).max().unwrap(),
+            summary(&written)
         );
         for (vms, name) in machines {
             vms.stop(name.clone(), Some(Duration::ZERO), Change::default())
@@ -151,6 +188,18 @@ struct Written {
     longest: Duration,
 }
 
+fn summary(written: &[Written]) -> String {
+    let mut done: Vec<_> = written.iter().flat_map(|it| &it.done).collect();
+    done.sort();
+    format!(
+        "{} writes failed, {} succeeded; longest gap {:.2?}; slowest write {:.2?}",
+        written.iter().map(|it| it.failed).sum::<usize>(),
+        done.len(),
+        done.windows(2).map(|it| *it[1] - *it[0]).max().unwrap(),
+        written.iter().map(|it| it.longest).max().unwrap()
+    )
+}
+
 /// Writes without a pause. A write goes to the next node only if the previous node has not accepted it.
 async fn write(nodes: Vec<KvClient>, first: usize, is_done: Arc<AtomicBool>) -> Written {
     let mut written = Written::default();
@@ -178,7 +227,6 @@ async fn write(nodes: Vec<KvClient>, first: usize, is_done: Arc<AtomicBool>) -> 
     written
 }
 
-const MACHINES: usize = 200;
 const RUNNING: usize = 12;
 const WRITERS: usize = 6;
 const ROUNDS: usize = 3;

@@ -318,11 +318,11 @@ impl Calls {
             lives: Arc::default(),
             callers: JoinSet::new(),
         };
-        for channel in cluster.admin.channels.values() {
+        for (id, channel) in &cluster.admin.channels {
             let (stop, count) = (Arc::clone(&calls.stop), Arc::clone(&calls.calls));
             calls.callers.spawn(ask(channel.clone(), stop, count));
             let (stop, count) = (Arc::clone(&calls.stop), Arc::clone(&calls.lives));
-            calls.callers.spawn(live(channel.clone(), stop, count));
+            calls.callers.spawn(live(*id, channel.clone(), stop, count));
         }
         calls
     }
@@ -351,9 +351,9 @@ async fn ask(channel: Channel, stop: Arc<AtomicBool>, count: Arc<AtomicU64>) {
 }
 
 /// Creates, starts, stops and deletes one machine after the other.
-async fn live(channel: Channel, stop: Arc<AtomicBool>, count: Arc<AtomicU64>) {
+async fn live(id: u64, channel: Channel, stop: Arc<AtomicBool>, count: Arc<AtomicU64>) {
     let vms = VmsClient::new(channel).with(patience());
-    let name = || "web".to_owned();
+    let name = || format!("web-{id}");
     while !stop.load(Relaxed) {
         let created = vms.create(name(), nano(), Change::default()).await.unwrap();
         assert!(
@@ -362,10 +362,10 @@ async fn live(channel: Channel, stop: Arc<AtomicBool>, count: Arc<AtomicU64>) {
         );
         let started = vms.start(name(), Change::default()).await.unwrap();
         assert!(started.changed);
-        until(&vms, VmState::Running).await;
+        until_named(&vms, &name(), VmState::Running).await;
         let grace = Some(Duration::from_secs(30));
         vms.stop(name(), grace, Change::default()).await.unwrap();
-        until(&vms, VmState::Stopped).await;
+        until_named(&vms, &name(), VmState::Stopped).await;
         vms.delete(name(), false, Change::default()).await.unwrap();
         let gone = async {
             while !vms.list(String::new()).await.unwrap().vms.is_empty() {
@@ -379,9 +379,13 @@ async fn live(channel: Channel, stop: Arc<AtomicBool>, count: Arc<AtomicU64>) {
 
 /// Waits for a state of the machine `web`.
 pub(super) async fn until(vms: &VmsClient, state: VmState) {
+    until_named(vms, "web", state).await;
+}
+
+async fn until_named(vms: &VmsClient, name: &str, state: VmState) {
     let there = async {
         loop {
-            let found = vms.get("web".into()).await.unwrap().vm;
+            let found = vms.get(name.into()).await.unwrap().vm;
             assert_ne!(found.state, VmState::Failed, "{:?}", found.reason);
             if found.state == state {
                 return;

@@ -5,12 +5,13 @@
 
 use std::{collections::BTreeMap, env, time::Duration};
 
+use blixard_node::admin::transport;
 use blixard_raft_cluster::{
     api::Node as _,
     load::Load,
     show::{applied, check, elected},
 };
-use blixard_rpc::CallOptions;
+use blixard_rpc::{CallOptions, runner::Transport};
 use blixard_services::{
     image::{ImageFormat, ImageState, Images, ImagesClient, Provider},
     vm::{Change, VmState, Vms, VmsClient},
@@ -57,6 +58,9 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
                 .await;
             cluster.processes.start(&cluster.layout, id).await.unwrap();
             cluster.has_everything(&processes).await;
+            if direction == "upgraded" {
+                cluster.check_control(id).await;
+            }
             println!(
                 "node {id} was {direction}, {} writes",
                 load.book().count() - written
@@ -71,6 +75,28 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
 }
 
 impl Cluster {
+    /// Checks that a move names the old nodes, and that all machines are adopted in the end.
+    async fn check_control(&self, upgraded: u64) {
+        if upgraded < 3 {
+            let wanted = transport::new_move(Transport::Iroh, &[], Duration::ZERO).unwrap();
+            let status = transport::run(&self.admin, &wanted, false, |_| ())
+                .await
+                .unwrap_err();
+            return assert!(
+                ["3", "upgrade"]
+                    .iter()
+                    .all(|it| status.message().contains(it)),
+                "{status}"
+            );
+        }
+        patiently(async {
+            while self.admin.machines(Some("web")).await.unwrap().len() < 3 {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        })
+        .await;
+    }
+
     /// Shares an image on the first node, and fetches it on the second.
     async fn share_an_image(&self) {
         let content: Vec<u8> = (0..1 << 20).map(|at: u32| (at >> 9) as u8).collect();

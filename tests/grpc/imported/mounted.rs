@@ -56,6 +56,7 @@ async fn application() -> SocketAddr {
     let app = axum::Router::new()
         .route("/", get(async || "a page"))
         .nest_service("/rpc", calls.into_service())
+        .fallback_service(GrpcServer::new(Router::new()).into_service())
         .layer(map_request(login))
         .into_make_service_with_connect_info::<SocketAddr>();
     let (address, listener) = listen().await;
@@ -68,6 +69,7 @@ async fn pages_connect_and_grpc_web_share_a_port() {
     let address = application().await;
     for (line, subtype, body, status, part) in [
         ("GET /", "json", "", 200, "a page"),
+        ("GET /missing", "json", "", 404, ""),
         ("GET /rpc/favicon.ico", "json", "", 404, "unimplemented"),
         (
             "POST /rpc/Who/Name",

@@ -5,6 +5,7 @@ use std::time::Duration;
 use blixard_services::vm::{Change, MigrationMode, VmState, Vms as _};
 use clap::{Args, Subcommand};
 
+use super::lost::{self, Recreate};
 use super::{
     console,
     create::Create,
@@ -19,6 +20,7 @@ use crate::{cluster::nodes::Nodes, duration, error::Result};
 pub(crate) enum Vm {
     Create(Box<Create>),
     Edit(Box<Edit>),
+    Recreate(Recreate),
     /// Start a machine, and wait until it runs
     #[command(after_help = "Examples:\n  blixard vm start web")]
     Start(Name),
@@ -101,6 +103,7 @@ impl Vm {
         match self {
             Self::Create(command) => command.run(nodes).await,
             Self::Edit(command) => command.run(nodes).await,
+            Self::Recreate(command) => command.run(nodes).await,
             Self::Start(name) => name.find(nodes).await?.start().await,
             Self::Stop(stop) => {
                 let it = stop.name.find(nodes).await?;
@@ -132,6 +135,9 @@ impl Vm {
                     .await
             }
             Self::Delete { name, force } => {
+                if lost::forget(&name, nodes).await? {
+                    return Ok(());
+                }
                 let it = name.find(nodes).await?;
                 it.wait(
                     it.vms.delete(it.name(), force, change).await?.vm,

@@ -118,11 +118,15 @@ impl Create {
 
     /// Chooses the node, and returns the disk for its base image. A repeated command chooses the node that has the machine.
     async fn place(&self, nodes: &Nodes) -> Result<(u64, Option<Disk>)> {
+        let nodes = &nodes.without_waiting();
         let owners = self.name.owners(nodes).await?;
-        let unknown = "a node that does not answer may have a machine with this name; choose a node with --node";
-        owners
-            .complete()
-            .map_err(|error| Error::new(error.exit, unknown))?;
+        // With a registry, the chosen node refuses a name that a silent node has.
+        if let Err(error) = owners.complete()
+            && nodes.admin.machines(Some(&self.name.name)).await.is_err()
+        {
+            let unknown = "a node that does not answer may have a machine with this name; choose a node with --node";
+            return Err(Error::new(error.exit, unknown));
+        }
         let offers = nodes.ask(async |channel| {
             let resources = VmsClient::new(channel.clone()).resources().await?;
             let free_bytes = resources

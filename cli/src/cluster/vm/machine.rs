@@ -1,5 +1,6 @@
 //! [`Machine`]: finds a machine in the cluster, and waits for the effect of a change.
 
+use blixard_node::control::{Fate, Placed};
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Hardware, MigrationPhase, Vm, VmEvent, VmSpec, VmState, Vms as _, VmsClient,
@@ -7,6 +8,7 @@ use blixard_services::vm::{
 use clap::Args;
 use serde_json::json;
 
+use crate::error::Exit;
 use crate::{
     cluster::{
         format::{to_json, word},
@@ -24,8 +26,50 @@ pub(crate) struct Name {
 
 impl Name {
     pub(super) async fn find(&self, nodes: &Nodes) -> Result<Machine> {
-        let (node, vm) = self.owners(nodes).await?.only("vm", &self.name)?;
+        let known = self.known(nodes).await;
+        let kept: Vec<_> = known
+            .iter()
+            .filter(|it| it.fate == Fate::Kept && nodes.admin.channels.contains_key(&it.node))
+            .collect();
+        // The cluster may not know the latest move, nor the machines of nodes with an earlier release.
+        let mut owners = self
+            .owners(&if kept.len() == 1 {
+                nodes.waiting_for(kept[0].node)
+            } else {
+                nodes.clone()
+            })
+            .await?;
+        if let ([], Some(Placed { node, fate, .. })) = (&owners.found[..], known.first()) {
+            let name = &self.name;
+            if *fate == Fate::Lost {
+                return Err(Error::failed(format!(
+                    "{name} was lost with node {node}; run `blixard vm recreate {name}`"
+                )));
+            }
+            if owners.silent.contains(node) || kept.is_empty() {
+                return Err(Error::new(
+                    Exit::Unreachable,
+                    format!(
+                        "{name} is on node {node}, which does not answer; if the node is gone for ever, \
+                     run `blixard member lost {node}`"
+                    ),
+                ));
+            }
+            owners = self.owners(nodes).await?;
+        }
+        let (node, vm) = owners.only("vm", &self.name)?;
         Ok(Machine::new(nodes, node, vm))
+    }
+
+    /// Returns the selected machines with this name that the cluster knows.
+    pub(super) async fn known(&self, nodes: &Nodes) -> Vec<Placed> {
+        let mut known = nodes
+            .admin
+            .machines(Some(&self.name))
+            .await
+            .unwrap_or_default();
+        known.retain(|it| nodes.is_selected(it.node));
+        known
     }
 
     pub(super) async fn owners(&self, nodes: &Nodes) -> Result<Answers<Vm>> {

@@ -4,6 +4,7 @@ mod command;
 mod console;
 mod create;
 mod edit;
+mod lost;
 mod machine;
 mod snapshot;
 mod view;

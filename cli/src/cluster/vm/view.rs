@@ -1,5 +1,6 @@
 //! `blixard vm ls`, `show` and `watch`.
 
+use blixard_node::control::Fate;
 use blixard_rpc::Code;
 use blixard_services::vm::{Vms as _, VmsClient};
 use futures_util::future::try_join_all;
@@ -15,6 +16,7 @@ use crate::{
 };
 
 pub(super) async fn list(nodes: &Nodes) -> Result<()> {
+    let nodes = &nodes.without_waiting();
     let lists = nodes.ask(async |channel| {
         let (vms, mut all, mut page) = (VmsClient::new(channel), Vec::new(), String::new());
         loop {
@@ -26,7 +28,15 @@ pub(super) async fn list(nodes: &Nodes) -> Result<()> {
             }
         }
     });
-    let lists = lists.await?;
+    let (lists, known) = tokio::join!(lists, nodes.admin.machines(None));
+    let mut lists = lists?;
+    let answered: Vec<_> = lists.found.iter().map(|it| it.0).collect();
+    // Earlier releases know only their own machines.
+    for it in known.unwrap_or_default() {
+        if nodes.is_selected(it.node) && (it.fate == Fate::Lost || !answered.contains(&it.node)) {
+            lists.found.push((it.node, vec![it.into_unknown()]));
+        }
+    }
     let columns = ["NAME", "NODE", "STATE", "SINCE", "CPUS", "MEMORY", "REASON"];
     print_list(nodes.output, MESSAGE, &lists.found, columns, |node, vm| {
         [

@@ -299,6 +299,7 @@ fn with_tls(configure: Configure, settings: &TlsSettings) -> Result<Configure, C
         Some(path) => {
             let authorities = read("grpc.tls.client_authorities_file", path)?;
             ServerTls::mutual(&certificates, &key, &authorities)
+                .map(|tls| tls.following(path.clone(), authorities))
         }
         None => ServerTls::new(&certificates, &key),
     };

@@ -1,19 +1,23 @@
 //! [`Providers`]: the configured nodes from which images may be fetched, with their addresses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use blixard_rpc::{Result, Status};
 use iroh::{EndpointAddr, RelayUrl, TransportAddr};
 
 use crate::image::{
+    config::Members,
     messages::Provider,
     validate::{self, Word, hex},
 };
 
 /// Nodes from which images may be fetched. Callers and other nodes only select among them, so that they cannot make this node connect to an
 /// address of their choice.
-#[derive(Debug)]
 pub(crate) struct Providers {
+    members: Option<Members>,
     known: BTreeMap<Word, EndpointAddr>,
     /// Relays that callers may name for every known provider.
     relays: BTreeSet<RelayUrl>,
@@ -40,9 +44,15 @@ impl Providers {
         let relays = relays.iter().map(|url| validate::relay(url));
         let relays = relays.collect::<Result<_>>();
         Ok(Self {
+            members: None,
             known,
             relays: relays.map_err(|status| invalid("relays", &status))?,
         })
+    }
+
+    pub(crate) fn with_members(mut self, members: Members) -> Self {
+        self.members = Some(members);
+        self
     }
 
     /// Returns the configured addresses of a provider that a caller has named.
@@ -87,7 +97,20 @@ impl Providers {
 
     /// Returns the configured addresses of a provider that another node has reported. The reported addresses are ignored.
     pub(crate) fn reported(&self, reported: &EndpointAddr) -> Option<EndpointAddr> {
-        self.known.get(reported.id.as_bytes()).cloned()
+        let members = self.members.iter().flat_map(|members| members());
+        members
+            .filter_map(|it| validate::address(&it).ok())
+            .filter(|it| it.id == reported.id)
+            .chain(self.known.get(reported.id.as_bytes()).cloned())
+            .reduce(|all, it| all.with_addrs(it.addrs))
+    }
+}
+
+impl fmt::Debug for Providers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Providers")
+            .field("known", &self.known)
+            .finish_non_exhaustive()
     }
 }
 

@@ -1,10 +1,13 @@
 //! [`HostConfig`]: settings of a host.
 
+use std::fmt;
 use std::net::SocketAddr;
 
+use blixard_rpc::dispatch::BoxFuture;
 use blixard_rpc::{Channel, Result};
 
 use super::receive::{Fetch, Readers};
+use crate::vm::api::Vm;
 use crate::vm::{api::DiskFormat, migration::Nodes};
 
 /// Settings of a [`VmHost`](super::VmHost).
@@ -13,12 +16,33 @@ pub struct HostConfig {
     pub(crate) nodes: Nodes,
     pub(crate) fetch: Fetch,
     pub(crate) readers: Readers,
+    pub(super) before_create: Option<BeforeCreate>,
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) keep_free_bytes: Option<u64>,
     pub(crate) health_check_addresses: Vec<SocketAddr>,
 }
 
+pub(super) struct BeforeCreate(
+    pub(super) Box<dyn Fn(Vm) -> BoxFuture<'static, Result<()>> + Send + Sync>,
+);
+
+impl fmt::Debug for BeforeCreate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BeforeCreate")
+    }
+}
+
 impl HostConfig {
+    /// Sets the function that may refuse a valid new machine, for example because another node has its name.
+    #[must_use]
+    pub fn before_create<F>(mut self, check: impl Fn(Vm) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.before_create = Some(BeforeCreate(Box::new(move |vm| Box::pin(check(vm)))));
+        self
+    }
+
     /// Sets the function that opens channels to other nodes, by the node names that clients pass to `Migrate`. Without it, machines cannot
     /// be migrated from this node.
     ///

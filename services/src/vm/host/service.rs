@@ -116,7 +116,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         // gets the same response even if the images have changed since.
         let known = self.0.shared.records.get(&name);
         let hypervisor = &self.0.shared.hypervisor;
-        let possible = match known {
+        let mut possible = match &known {
             Ok(record) if record.spec == spec => Ok(()),
             _ => hypervisor.check(&spec, false).await,
         };
@@ -127,6 +127,12 @@ impl<H: Hypervisor> Vms for VmHost<H> {
                     .hardware(&new.id()?, &spec, &new.hardware())
                     .await,
             );
+        }
+        if let Some(check) = &self.0.before_create
+            && known.is_err()
+            && possible.is_ok()
+        {
+            possible = check.0(new.view()).await;
         }
         let content = format!("Create {spec:?}");
         let named = name.clone();

@@ -11,6 +11,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
+use super::config::BeforeCreate;
 use super::{
     config::HostConfig,
     lost_records,
@@ -45,6 +46,7 @@ pub(super) struct Inner<H> {
     pub(super) shared: HostState<H>,
     pub(super) fetch: Fetch,
     pub(super) readers: Readers,
+    pub(super) before_create: Option<BeforeCreate>,
     pub(super) backups: Backups,
     /// Tells the keepers to stop supervising their machines.
     stop: Arc<Notify>,
@@ -145,6 +147,7 @@ impl<H: Hypervisor> VmHost<H> {
             shared,
             fetch: config.fetch,
             readers: config.readers,
+            before_create: config.before_create,
             backups: Backups::default(),
             stop,
             keepers: Mutex::new(Some(tokio::spawn(keepers))),

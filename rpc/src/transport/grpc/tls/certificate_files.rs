@@ -105,7 +105,7 @@ impl ResolvesClientCert for CertificateFiles {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).map_err(|error: io::Error| {
         let path = path.display();
         Status::invalid_argument(format!("{path} cannot be read: {error}")).with_source(error)

@@ -3,6 +3,7 @@
 use std::{fmt, io, path::PathBuf, sync::Arc};
 
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::rustls::server::ResolvesServerCert;
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, client,
     rustls::{
@@ -15,6 +16,7 @@ use tokio_rustls::{
 };
 use webpki::EndEntityCert;
 
+use super::authorities_file::AuthoritiesFile;
 use super::{
     certificate_files::CertificateFiles,
     certified::{certified, provider, unusable},
@@ -49,7 +51,10 @@ const AUTHORITIES: &str = "authorities";
 /// Programs based on gRPC's C core reject peers with Ed25519 keys, both as clients and as servers (observed with grpcio 1.85 for Python).
 /// The authority that issues the certificates may have an Ed25519 key.
 #[derive(Clone)]
-pub struct ServerTls(Arc<ServerConfig>);
+pub struct ServerTls(
+    Arc<ServerConfig>,
+    Option<Arc<AuthoritiesFile<ServerConfig>>>,
+);
 
 impl ServerTls {
     /// Creates the configuration from a certificate chain, which starts with the server's own certificate. Clients need no certificate.
@@ -73,6 +78,22 @@ impl ServerTls {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` with the name of the argument, the cause and a solution.
     pub fn mutual(certificates: &[u8], key: &[u8], client_authorities: &[u8]) -> Result<Self> {
+        Self::verifying(client_authorities, || {
+            Ok(single(Side::Server, certificates, key)?)
+        })
+        .map(Self::from_config)
+    }
+
+    /// Follows the changes of the file whose `content` was passed to [`mutual`](Self::mutual).
+    #[cfg(feature = "config")]
+    pub(crate) fn following(self, path: PathBuf, content: Vec<u8>) -> Self {
+        Self(self.0, AuthoritiesFile::watch(path, content))
+    }
+
+    fn verifying(
+        client_authorities: &[u8],
+        own: impl FnOnce() -> Result<Arc<dyn ResolvesServerCert>>,
+    ) -> Result<ServerConfig> {
         let provider = provider();
         let roots = Arc::new(roots("client authorities", client_authorities)?);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
@@ -82,8 +103,8 @@ impl ServerTls {
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(single(Side::Server, certificates, key)?);
-        Ok(Self::from_config(config))
+            .with_cert_resolver(own()?);
+        Ok(config)
     }
 
     /// Uses the certificate and the key in these files from now on. If a file changes, the next connection uses its new content, and open
@@ -115,7 +136,7 @@ impl ServerTls {
     #[must_use]
     pub fn from_config(mut config: ServerConfig) -> Self {
         config.alpn_protocols = vec![ALPN.to_vec()];
-        Self(Arc::new(config))
+        Self(Arc::new(config), None)
     }
 
     /// Accepts HTTP/1.1 in addition to HTTP/2, for browsers.
@@ -131,7 +152,15 @@ impl ServerTls {
     where
         I: AsyncRead + AsyncWrite + Unpin,
     {
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.0));
+        let changed = self.1.as_ref().and_then(|file| {
+            file.changed(|authorities| {
+                let mut config =
+                    Self::verifying(authorities, || Ok(Arc::clone(&self.0.cert_resolver)))?;
+                config.alpn_protocols.clone_from(&self.0.alpn_protocols);
+                Ok(config)
+            })
+        });
+        let acceptor = TlsAcceptor::from(changed.unwrap_or_else(|| Arc::clone(&self.0)));
         let stream = acceptor
             .accept(io)
             .await
@@ -156,6 +185,7 @@ type ClientHandshake<I> = (Explained<client::TlsStream<I>>, Option<PublicKey>);
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ClientConfig>,
+    authorities: Option<Arc<AuthoritiesFile<ClientConfig>>>,
     server_name: Option<ServerName<'static>>,
 }
 
@@ -167,6 +197,20 @@ impl ClientTls {
     pub fn new(authorities: &[u8]) -> Result<Self> {
         let listed = credentials::certificates(AUTHORITIES, authorities)?;
         Self::trusting(Trust::Authorities(roots(AUTHORITIES, authorities)?, listed))
+    }
+
+    /// Trusts the authorities in a file. If the file changes, the next connection uses its new content.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or has no valid certificate.
+    pub fn authorities_file(path: impl Into<PathBuf>) -> Result<Self> {
+        let path = path.into();
+        let content = super::certificate_files::read(&path)?;
+        let tls = Self::new(&content)?;
+        Ok(Self {
+            authorities: AuthoritiesFile::watch(path, content),
+            ..tls
+        })
     }
 
     /// Accepts every certificate. **Anyone on the network path can then read and change the calls.**
@@ -231,6 +275,7 @@ impl ClientTls {
         config.alpn_protocols = vec![ALPN.to_vec()];
         Self {
             config: Arc::new(config),
+            authorities: None,
             server_name: None,
         }
     }
@@ -292,7 +337,18 @@ impl ClientTls {
             Some(name) => name.clone(),
             None => server_name(host)?,
         };
-        let connector = TlsConnector::from(Arc::clone(&self.config));
+        let changed = self.authorities.as_ref().and_then(|file| {
+            file.changed(|authorities| Ok(Arc::unwrap_or_clone(Self::new(authorities)?.config)))
+        });
+        let connector = TlsConnector::from(changed.map_or_else(
+            || Arc::clone(&self.config),
+            |mut config| {
+                // Clones with other certificates share the file.
+                Arc::make_mut(&mut config).client_auth_cert_resolver =
+                    Arc::clone(&self.config.client_auth_cert_resolver);
+                config
+            },
+        ));
         match connector.connect(name, io).await {
             Ok(stream) => {
                 let key = PublicKey::proved(stream.get_ref().1.peer_certificates());

@@ -1,5 +1,6 @@
 //! TLS for clients and servers: configuration, certificates and keys, and errors that name the cause.
 
+mod authorities_file;
 mod certificate_files;
 mod certified;
 mod config;

@@ -1,0 +1,386 @@
+//! [`ControlHost`]: the implementation of [`Control`] on a node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use blixard_raft_transport::{Transport as RaftTransport, openraft::MemberInfo};
+use blixard_rpc::{Context, Result, Status, Streaming, runner::Transport};
+use blixard_services::{
+    auth::{Role, redacted},
+    vm::{VmHost, VmState, Vms as _, qemu::Qemu},
+};
+use openraft::BasicNode;
+use tokio::{fs, io::AsyncWriteExt as _, sync::Mutex};
+
+use super::{
+    api::{
+        Caller, Control, Credentials, DiskPart, Fate, Move, Placed, Plan, Probe, Removal, Report,
+        Traffic, Usage,
+    },
+    membership, mover,
+    plan::{self, SERVICES, service_named},
+    registry,
+    routing::Routing,
+    shared::Shared,
+};
+use crate::{
+    Failure, certificates::Holder, cluster::gate::Gate, config::MemberSettings, durable,
+    monitor::carried::Carried,
+};
+
+/// The parts of a node that the service uses.
+#[derive(Clone, Debug)]
+pub(crate) struct ControlHost {
+    pub(crate) shared: Shared,
+    pub(crate) routing: Arc<Routing>,
+    pub(crate) carried: Carried,
+    pub(crate) gate: Gate,
+    pub(crate) raft: RaftTransport,
+    pub(crate) machines: Option<VmHost<Qemu>>,
+    pub(crate) certificates: Holder,
+    /// The data folder. Restores of disks take turns, because they share a folder of drafts.
+    pub(crate) data: Arc<Mutex<PathBuf>>,
+}
+
+impl ControlHost {
+    pub(crate) fn own_report(&self) -> Result<Report> {
+        self.routing.refresh()?;
+        let ((plan, is_pinned), carriers) = (self.routing.applied(), self.routing.carriers());
+        let mut report = Report {
+            plan,
+            is_pinned,
+            ..Report::default()
+        };
+        for (short, full) in SERVICES {
+            let Some(carry) = carriers.get(short) else {
+                continue;
+            };
+            let [iroh, grpc] = [Transport::Iroh, Transport::Grpc].map(|over| {
+                let count = self.carried.count(full, over.name());
+                Traffic {
+                    calls: count.answered,
+                    errors: count.errors,
+                    time: count.time,
+                }
+            });
+            report.services.insert(
+                short.to_owned(),
+                Usage {
+                    carried_by: carry.name().to_owned(),
+                    iroh,
+                    grpc,
+                },
+            );
+        }
+        for seen in self.carried.callers() {
+            let Some(key) = self
+                .gate
+                .key_of(&seen.peer)
+                .filter(|it| !self.gate.covers(it, Role::Node))
+            else {
+                continue;
+            };
+            match (seen.over_grpc, service_named(seen.service)) {
+                (None, _) => report.iroh_callers.push(key),
+                (Some(program), Some(service)) => report.grpc_callers.push(Caller {
+                    description: format!("{} {program}", self.gate.name_of(&key)),
+                    key,
+                    service: service.to_owned(),
+                    idle: seen.at.elapsed(),
+                    follows: seen.follows,
+                }),
+                (Some(_), None) => {}
+            }
+        }
+        Ok(report)
+    }
+
+    fn has_role(&self, cx: &Context, role: Role) -> bool {
+        self.gate
+            .key_of(cx.peer())
+            .is_some_and(|key| self.gate.covers(&key, role))
+    }
+
+    /// Returns the id of the calling member.
+    fn member(&self, cx: &Context) -> Result<u64> {
+        let id = self
+            .raft
+            .members()
+            .iter()
+            .find(|it| it.is(cx.peer()))
+            .map(|it| it.id());
+        id.filter(|id| self.shared.directory.has_id(*id))
+            .ok_or_else(|| {
+                Status::failed_precondition(
+                    "this node is no member of the cluster: use another node",
+                )
+            })
+    }
+
+    fn audit(&self, cx: &Context, what: &str) {
+        self.gate
+            .audit(self.gate.key_of(cx.peer()).as_deref(), what);
+    }
+
+    /// Checks that this member has a current copy of the cluster's data.
+    fn check_current(&self) -> Result<()> {
+        self.shared
+            .leader()
+            .map(drop)
+            .ok_or_else(|| Status::unavailable("this node knows no leader"))
+    }
+
+    /// Returns the folder of a machine that has never run.
+    async fn unused(&self, data: &Path, name: &str) -> Result<PathBuf> {
+        let host = self
+            .machines
+            .as_ref()
+            .ok_or_else(|| Status::not_found("this node runs no machines"))?;
+        let vm = host.get(name.to_owned()).await?.vm;
+        if vm.state != VmState::Created {
+            return Err(Status::failed_precondition(format!(
+                "{name} has run, and has disks of its own: delete it first"
+            )));
+        }
+        Ok(data.join("run").join(vm.uuid.replace('-', "")))
+    }
+
+    async fn receive_disks(
+        &self,
+        data: &Path,
+        drafts: &Path,
+        mut parts: Streaming<DiskPart>,
+    ) -> Result<String> {
+        let (mut machine, mut files) = (String::new(), BTreeSet::new());
+        while let Some(part) = parts.next().await.transpose()? {
+            let stem = part.file.strip_suffix(".qcow2");
+            if !stem.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '-'))
+            {
+                return Err(Status::invalid_argument(format!(
+                    "{:?} is no overlay",
+                    part.file
+                )));
+            }
+            self.unused(data, &part.machine).await?;
+            let mut file = fs::File::options()
+                .append(true)
+                .create(true)
+                .mode(0o600)
+                .open(drafts.join(&part.file))
+                .await?;
+            file.write_all(&part.data).await?;
+            file.flush().await?;
+            files.insert(part.file);
+            machine = part.machine;
+        }
+        for file in &files {
+            fs::File::open(drafts.join(file)).await?.sync_all().await?;
+        }
+        for file in &files {
+            let folder = self.unused(data, &machine).await?;
+            durable::create_folder(&folder)?;
+            durable::rename(&drafts.join(file), &folder.join(file))?;
+        }
+        Ok(machine)
+    }
+}
+
+impl Control for ControlHost {
+    async fn leader(&self) -> Result<Option<u64>> {
+        Ok(self.shared.leader())
+    }
+
+    async fn report(&self, cx: &Context) -> Result<Report> {
+        if !self.has_role(cx, Role::Operator) && !self.has_role(cx, Role::Node) {
+            return Err(Status::permission_denied(
+                "the report names other clients, so it needs the role operator",
+            ));
+        }
+        self.own_report()
+    }
+
+    async fn probe(&self, during: Duration) -> Result<Vec<Probe>> {
+        Ok(mover::probe(&self.shared, during).await)
+    }
+
+    async fn begin_move(&self, cx: &Context, wanted: Move, dry_run: bool) -> Result<Plan> {
+        let plan = mover::begin(&self.shared, &|| self.own_report(), wanted, dry_run).await?;
+        if let Some(it) = plan.moving.as_ref().filter(|_| !dry_run) {
+            self.audit(
+                cx,
+                &format!("moves {} to {}", it.services.join(", "), it.to),
+            );
+        }
+        Ok(plan)
+    }
+
+    async fn plan(&self) -> Result<Plan> {
+        self.shared.confirm().await?;
+        self.shared.get(plan::KEY)
+    }
+
+    async fn cancel_move(&self, cx: &Context, reset: bool) -> Result<()> {
+        let mut plan = self.plan().await?;
+        if plan.moving.take().is_some() {
+            plan.failure = Some("an administrator has cancelled it".to_owned());
+        } else if !reset {
+            return Err(Status::failed_precondition(
+                "no move is in progress; `blixard transport move` also goes back",
+            ));
+        }
+        if reset {
+            plan.moved.clear();
+        }
+        mover::store(&self.shared, plan).await?;
+        self.audit(
+            cx,
+            if reset {
+                "has reset the transports"
+            } else {
+                "has cancelled the move"
+            },
+        );
+        Ok(())
+    }
+
+    async fn machines(&self, cx: &Context, name: Option<String>) -> Result<Streaming<Placed>> {
+        let is_operator = self.has_role(cx, Role::Operator);
+        let all = registry::machines(&self.shared, name.as_deref())
+            .await?
+            .into_iter();
+        Ok(Streaming::from_iter(all.map(move |it| {
+            if is_operator {
+                it
+            } else {
+                Placed {
+                    vm: redacted(it.vm),
+                    ..it
+                }
+            }
+        })))
+    }
+
+    async fn claim(&self, cx: &Context, machine: Placed) -> Result<()> {
+        registry::claim(
+            &self.shared,
+            Placed {
+                node: self.member(cx)?,
+                ..machine
+            },
+        )
+        .await
+    }
+
+    async fn publish(
+        &self,
+        cx: &Context,
+        changed: Vec<Placed>,
+        removed: Vec<String>,
+    ) -> Result<()> {
+        registry::publish(&self.shared, self.member(cx)?, changed, removed).await
+    }
+
+    async fn give_up(&self, cx: &Context, node: u64, forget: Option<String>) -> Result<()> {
+        let what = forget.as_ref().map_or_else(
+            || format!("has declared node {node} lost"),
+            |name| format!("has deleted the lost machine {name}"),
+        );
+        registry::give_up(&self.shared, node, forget).await?;
+        self.audit(cx, &what);
+        Ok(())
+    }
+
+    async fn removal(&self, cx: &Context) -> Result<Removal> {
+        self.check_current()?;
+        let node = self
+            .gate
+            .removed_node(cx.peer())
+            .ok_or_else(|| Status::not_found("the caller was not removed"))?;
+        let machines = registry::of_node(&self.shared, node).await?;
+        // If another host has taken the id, it may have restored the machines.
+        let successor = self
+            .shared
+            .directory
+            .member(node)
+            .ok()
+            .map(|it| it.key.to_string());
+        let is_replaced = successor.is_some() && successor != self.gate.key_of(cx.peer());
+        Ok(Removal {
+            is_lost: is_replaced || machines.iter().any(|it| it.fate != Fate::Kept),
+        })
+    }
+
+    async fn restore_disks(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<()> {
+        let data = self.data.lock().await;
+        let drafts = durable::Draft::create(data.join("disks.new"))?;
+        let machine = self.receive_disks(&data, &drafts.0, parts).await?;
+        self.audit(cx, &format!("has restored the disks of {machine}"));
+        Ok(())
+    }
+
+    async fn introduce(&self, members: BTreeMap<u64, String>) -> Result<()> {
+        for (id, info) in members {
+            let member = MemberSettings::of(id, &MemberInfo::from(&BasicNode::new(info)));
+            if let Some(member) =
+                member.filter(|_| id != self.shared.id && !self.shared.is_formed())
+            {
+                self.raft.set_member(member.member()?)?;
+                self.gate.introduce(id, &member.key.to_string())?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn set_address(&self, cx: &Context, node: u64, iroh: String, grpc: String) -> Result<()> {
+        let what = format!("has moved node {node} to {iroh} {grpc}");
+        let certify = |host| self.certificates.add_name(host).map_err(refused);
+        membership::set_address(&self.shared, node, [iroh, grpc], certify).await?;
+        self.audit(cx, &what);
+        Ok(())
+    }
+
+    async fn certify(&self, host: String) -> Result<()> {
+        self.certificates.add_name(host).map_err(refused)
+    }
+
+    async fn trust(
+        &self,
+        cx: &Context,
+        authority: String,
+        key: Option<String>,
+        alone: bool,
+    ) -> Result<()> {
+        self.certificates
+            .trust(&authority, key.as_deref(), alone)
+            .map_err(refused)?;
+        self.audit(
+            cx,
+            if alone {
+                "has replaced the authority"
+            } else {
+                "prepares a new authority"
+            },
+        );
+        Ok(())
+    }
+
+    async fn credentials(&self, certificate: String) -> Result<Credentials> {
+        if self.shared.is_formed() {
+            self.check_current()?;
+        }
+        let (authorities, certificate) =
+            self.certificates.for_client(certificate).map_err(refused)?;
+        Ok(Credentials {
+            authorities,
+            certificate,
+        })
+    }
+}
+
+fn refused(error: Failure) -> Status {
+    Status::failed_precondition(error.to_string())
+}

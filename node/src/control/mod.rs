@@ -1,0 +1,27 @@
+//! Decisions that the members share through the replicated map: the transports of the services,
+//! and the places of the machines. [`Control`] is their service.
+
+mod api;
+mod host;
+mod membership;
+mod mover;
+mod plan;
+mod publisher;
+mod registry;
+mod routing;
+mod shared;
+mod verdict;
+
+pub use api::{
+    Caller, Control, ControlClient, ControlService, Credentials, DiskPart, Fate, Move, Placed,
+    Plan, Probe, Removal, Report, Traffic, Usage,
+};
+pub(crate) use api::{ControlServer, NAME, needs_upgrade, policy};
+pub(crate) use host::ControlHost;
+pub(crate) use membership::watch_removal;
+pub(crate) use mover::drive;
+pub(crate) use plan::{SERVICES, service_named};
+pub(crate) use publisher::Publisher;
+pub(crate) use registry::others;
+pub(crate) use routing::Routing;
+pub(crate) use shared::Shared;

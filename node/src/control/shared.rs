@@ -1,0 +1,124 @@
+//! [`Shared`]: messages under reserved keys of the replicated map.
+//!
+//! A value is protobuf in hexadecimal digits. Earlier releases replicate it like any other text.
+
+use std::{ops::Bound, sync::Arc};
+
+use blixard_rpc::{Message, Result, Status, call::Codec};
+use bytes::BytesMut;
+use tokio::{sync::Mutex, task::spawn_blocking};
+
+use super::api::ControlClient;
+use crate::{
+    cluster::{admission_store::failed, directory::Directory},
+    replica::{RESERVED, Replica, api::Node as _},
+};
+
+/// The replicated map and the members. Clones share the same state.
+#[derive(Clone, Debug)]
+pub(crate) struct Shared {
+    pub(super) id: u64,
+    pub(super) replica: Arc<Replica>,
+    pub(super) directory: Directory,
+    turn: Arc<Mutex<()>>,
+}
+
+impl Shared {
+    pub(crate) fn new(id: u64, replica: Arc<Replica>, directory: Directory) -> Self {
+        Self {
+            id,
+            replica,
+            directory,
+            turn: Arc::default(),
+        }
+    }
+
+    pub(super) fn leader(&self) -> Option<u64> {
+        self.replica.cluster().leader()
+    }
+
+    /// Returns whether this node has data of a cluster.
+    pub(super) fn is_formed(&self) -> bool {
+        !self.replica.membership().members().is_empty()
+    }
+
+    /// Returns the service of another member.
+    pub(super) fn client(&self, id: u64) -> Result<ControlClient> {
+        self.directory.channel(id).map(ControlClient::new)
+    }
+
+    /// Returns the values whose keys begin with `prefix`, from the copy of this member.
+    pub(super) async fn scan<T: Message>(&self, prefix: &str) -> Result<Vec<T>> {
+        let (view, prefix) = (
+            self.replica.local_view()?,
+            format!("{RESERVED}{prefix}").into_bytes(),
+        );
+        let read = spawn_blocking(move || {
+            let (mut from, mut values) = (Bound::Included(prefix.clone()), Vec::new());
+            // One pair at a time, because the next value may be a large one of a client.
+            while let Some((key, value)) = view.scan(from.as_ref().map(Vec::as_slice), 1)?.pop()
+                && key.starts_with(&prefix)
+            {
+                values.push(decode(&value)?);
+                from = Bound::Excluded(key);
+            }
+            Ok(values)
+        });
+        read.await
+            .map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    /// Returns one value from the copy of this member.
+    pub(super) fn get<T: Message>(&self, key: &str) -> Result<T> {
+        let value = self
+            .replica
+            .local_view()?
+            .get(format!("{RESERVED}{key}").as_bytes())?;
+        decode(&value.unwrap_or_default())
+    }
+
+    /// Checks that this member leads. Its copy is then current.
+    pub(super) async fn confirm(&self) -> Result<()> {
+        self.replica.view().await.map(drop).map_err(failed)
+    }
+
+    /// Runs a change on the leader, after all earlier ones. It completes even if its caller is cancelled.
+    pub(super) async fn change<T, F>(&self, change: impl FnOnce(Self) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let turn = Arc::clone(&self.turn).lock_owned().await;
+        self.confirm().await?;
+        let change = change(self.clone());
+        let done = tokio::spawn(async move {
+            let _turn = turn;
+            change.await
+        });
+        done.await
+            .map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    pub(super) async fn put(&self, key: &str, value: &impl Message) -> Result<()> {
+        let mut bytes = BytesMut::new();
+        value.encode(Codec::Protobuf, &mut bytes)?;
+        self.replica
+            .put(format!("{RESERVED}{key}"), hex::encode(bytes))
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
+    pub(super) async fn remove(&self, key: &str) -> Result<()> {
+        self.replica
+            .remove(format!("{RESERVED}{key}"))
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+}
+
+fn decode<T: Message>(value: &[u8]) -> Result<T> {
+    let bytes = hex::decode(value).map_err(|error| Status::data_loss(error.to_string()))?;
+    T::decode(Codec::Protobuf, bytes.into())
+}

@@ -1,0 +1,127 @@
+//! Machines whose hosts leave or are lost.
+
+use blixard_harness::{lab, tools::installed};
+
+use super::{Cluster, manual};
+
+const CREATE: &str = "vm create --kernel nano.elf --memory 32M";
+
+async fn with_images(count: u64) -> Cluster {
+    let cluster = Cluster::unformed(count, "").await;
+    for id in 1..=count {
+        cluster.write(
+            &format!("c/node-{id}/images/nano.elf"),
+            include_bytes!("../../../services/guest/nano.elf"),
+        );
+        cluster.write(&format!("c/node-{id}/images/disk.raw"), vec![1; 1 << 20]);
+    }
+    cluster
+}
+
+#[tokio::test]
+async fn machines_outlive_their_hosts() {
+    if !installed("qemu-system-x86_64") || !lab::enter() {
+        return;
+    }
+    let mut cluster = with_images(3).await;
+    cluster.form().await;
+    cluster.until("blixard member lead 1").await;
+    cluster
+        .ok("for id in 2 3; do blixard image share base disk.raw -n $id; done")
+        .await;
+    for machine in ["web --image base --start", "cache --image base", "old"] {
+        cluster
+            .says(&format!("{CREATE} {machine} -n 3"), 0, "on node 3")
+            .await;
+    }
+    cluster.ok("blixard vm stop web --force && qemu-io -c 'write -P 7 0 512' c/node-3/data/run/*/disk0.qcow2").await;
+    cluster
+        .ok("blixard node backup c/admin - | cat >backup.tar")
+        .await;
+    let old = cluster.json("blixard vm start web").await["process"]["pid"].clone();
+    let [lost, from_backup, from_image, delete] = manual("lost");
+    cluster.says(lost, 1, "node 3 answers").await;
+    cluster.says(from_backup, 1, "belongs to node 3").await;
+
+    cluster.kill(3).await;
+    cluster.says("vm ls", 3, "web    3     unknown").await;
+    cluster.says("vm stop web", 3, "member lost 3").await;
+    cluster
+        .says(&format!("{CREATE} web"), 1, "node 3 has a machine")
+        .await;
+    cluster.says("member rm 3", 1, "cache, old, web").await;
+    cluster.says("member rm 2", 1, "majority").await;
+    cluster
+        .says(
+            "node backup c/admin partial.tar",
+            0,
+            "the node does not answer",
+        )
+        .await;
+    let page = cluster
+        .ok("curl -s $(grep ^metrics c/node-2/node.toml | cut -d'\"' -f2)/page.json")
+        .await;
+    assert!(
+        page.contains("unreachable") && page.contains("node 3 does not answer"),
+        "{page}"
+    );
+
+    cluster.says(lost, 0, "web is lost").await;
+    cluster.says(from_backup, 0, "since the backup").await;
+    cluster.says(from_image, 0, "base image again").await;
+    cluster.says(delete, 0, "old").await;
+    cluster
+        .ok(&format!("grep -q qemu /proc/{old}/cmdline"))
+        .await;
+    cluster.up(3).await;
+    cluster
+        .until(&format!(
+            "grep 'calls no member' 3.log && ! grep qemu /proc/{old}/cmdline"
+        ))
+        .await;
+
+    let [drain, remove] = manual("retire");
+    cluster.says(remove, 1, "cache, web").await;
+    cluster.says("vm stop web --force", 0, "node 2").await;
+    cluster
+        .says(&format!("{CREATE} live -n 2 --start"), 0, "running")
+        .await;
+    cluster.says(drain, 0, "has no machines").await;
+    cluster.says(remove, 0, "was removed").await;
+    cluster.says("vm ls", 0, "live   1     running").await;
+    assert_eq!(cluster.ok("blixard vm ls").await.lines().count(), 4);
+    cluster
+        .ok("qemu-io -r -c 'read -P 7 0 512' c/node-1/data/run/*/disk0.qcow2")
+        .await;
+    for action in [
+        "takes a backup",
+        "node 3 lost",
+        "restored the disks",
+        "removed node 2",
+    ] {
+        cluster.ok(&format!("grep '{action}.*caller=' *.log")).await;
+    }
+}
+
+#[tokio::test]
+async fn duplicate_names_are_adopted_and_machines_need_no_quorum() {
+    if !installed("qemu-system-x86_64") || !lab::enter() {
+        return;
+    }
+    let mut cluster = with_images(2).await;
+    for id in 1..=2 {
+        cluster
+            .says(&format!("{CREATE} web -n {id}"), 0, "created")
+            .await;
+    }
+    cluster.form().await;
+    cluster.until("curl -s $(grep ^metrics c/node-1/node.toml | cut -d'\"' -f2)/page.json | grep 'web.*created.*\"2\"].*members'").await;
+    cluster.says("vm move web 1 -n 2", 1, "web").await;
+    cluster
+        .says("vm show web", 2, "choose one with --node")
+        .await;
+    cluster.kill(2).await;
+    cluster.until("! blixard node status -n 1").await;
+    cluster.says("vm ls", 3, "web   2     unknown").await;
+    cluster.says("vm start web -n 1", 0, "running").await;
+}

@@ -1,0 +1,81 @@
+//! Members that are replaced, or get other addresses and certificates.
+
+use blixard_harness::{lab, tools::installed};
+
+use super::Cluster;
+
+#[tokio::test]
+async fn a_grown_cluster_changes_its_first_node_an_address_and_its_authority() {
+    if !lab::enter() {
+        return;
+    }
+    let mut cluster = Cluster::unformed(1, "").await;
+    cluster.form().await;
+    cluster
+        .ok("blixard node join $(blixard node token --role viewer) viewer")
+        .await;
+    for id in 2..=3 {
+        cluster.ok(&format!("blixard node join $(blixard node token --role node) c/node-{id} --listen 127.0.42.{id} --port 74{id}0")).await;
+        cluster.up(id).await;
+        cluster.until(&format!("blixard member lead {id}")).await;
+    }
+    cluster
+        .ok("grep 'created the token.*caller=' 1.log && grep 'has joined.*caller=' 1.log")
+        .await;
+    cluster
+        .until("blixard kv put a 1 && blixard kv get a -C viewer -n 3")
+        .await;
+
+    cluster.kill(1).await;
+    cluster
+        .says("node replace-authority", 1, "node 1 does not answer")
+        .await;
+    cluster.ok("rm -r c/node-1/data").await;
+    cluster.up(1).await;
+    cluster
+        .until("blixard member replace 1 && blixard kv get a -n 1")
+        .await;
+
+    let address = "member address 2 --host 127.0.42.9";
+    cluster.says(address, 1, "nothing was changed").await;
+    cluster.kill(2).await;
+    cluster
+        .ok("sed -i s/127.0.42.2:/127.0.42.9:/ c/node-2/node*.toml")
+        .await;
+    cluster.up(2).await;
+    cluster.until(&format!("blixard {address}")).await;
+    cluster.until("blixard kv get a -C viewer -n 2").await;
+
+    let health = "health https://127.0.42.9:7420 --cacert c/admin/authority.pem \
+                  --cert viewer/client/certificate.pem --cert-key viewer/client/key.pem";
+    cluster.until(&format!("blixard {health}")).await;
+    cluster
+        .says("node replace-authority", 0, "refuse the old")
+        .await;
+    cluster.says(health, 3, "certificate").await;
+    cluster
+        .until(&format!("blixard kv get a -C viewer && blixard {health}"))
+        .await;
+    // The other members open new connections without a restart.
+    cluster.kill(2).await;
+    cluster.up(2).await;
+    cluster.until("blixard member lead 2").await;
+}
+
+#[tokio::test]
+async fn certificates_from_a_wrong_clock_are_replaced() {
+    if !installed("faketime") || !lab::enter() {
+        return;
+    }
+    let mut cluster = Cluster::unformed(1, "").await;
+    for offset in ["+2y", "-2y"] {
+        cluster.kill(1).await;
+        cluster
+            .ok(&format!(
+                "rm -r c && faketime -f {offset} blixard node init c --host node-1=127.0.42.1"
+            ))
+            .await;
+        cluster.up(1).await;
+        cluster.form().await;
+    }
+}
