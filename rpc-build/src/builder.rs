@@ -10,9 +10,9 @@ use std::{
 use prost::Message as _;
 use prost_build::{Config, Module, ServiceGenerator};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
-use protox::{Compiler, prost_reflect::DescriptorPool};
+use protox::prost_reflect::DescriptorPool;
 
-use crate::{error::Error, locations, output, traits::Traits};
+use crate::{error::Error, locations, output, sources::Sources, traits::Traits};
 
 /// Generates the code for `files` and their imports in a build script, with the default settings.
 ///
@@ -84,15 +84,12 @@ impl Builder {
         files: impl IntoIterator<Item: AsRef<Path>>,
         includes: impl IntoIterator<Item: AsRef<Path>>,
     ) -> Result<(), Error> {
-        let mut compiler = Compiler::new(includes)?;
-        compiler
-            .include_imports(true)
-            .include_source_info(true)
-            .open_files(files)?;
-        for path in compiler.files().filter_map(|file| file.path()) {
+        let sources = Sources(includes.into_iter().map(|it| it.as_ref().into()).collect());
+        let set = sources.parse(files)?;
+        for path in set.file.iter().filter_map(|it| sources.find(it.name())) {
             println!("cargo::rerun-if-changed={}", path.display());
         }
-        self.compile_set(compiler.file_descriptor_set()).map(drop)
+        self.compile_set(set).map(drop)
     }
 
     /// Generates the code for a descriptor set with all its imports, and returns the paths of the

@@ -1,5 +1,4 @@
-//! Completes the source information of a file. Some servers list only the declarations that have a
-//! comment, and prost panics at the others.
+//! Reads and completes the source information of a file.
 
 use std::collections::HashSet;
 
@@ -7,6 +6,21 @@ use prost_types::{
     DescriptorProto, EnumDescriptorProto, FileDescriptorProto, source_code_info::Location,
 };
 
+/// Returns `file:line:column` of a declaration, or only the file if the position is unknown.
+pub(crate) fn place(file: &FileDescriptorProto, path: &[i32]) -> String {
+    let mut locations = file.source_code_info.iter().flat_map(|it| &it.location);
+    match locations.find(|it| it.path == path).map(|it| &*it.span) {
+        Some(&[line, column, ..]) => {
+            let [line, column] = [line, column].map(|it| it.saturating_add(1));
+            format!("{}:{line}:{column}", file.name())
+        }
+        _ => file.name().to_owned(),
+    }
+}
+
+/// Adds the missing locations. Some servers list only the declarations that have a comment, and
+/// prost panics at the others.
+///
 /// The numbers in the paths are the tags of `descriptor.proto`.
 pub(crate) fn completed(file: &FileDescriptorProto) -> FileDescriptorProto {
     let mut paths = Paths::default();

@@ -7,14 +7,11 @@ use std::{
 };
 
 use blixard_rpc::proto::EncodedFiles;
+use blixard_rpc_build::Sources;
 use bytes::Bytes;
 use clap::Args;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
-use protox::{
-    Compiler,
-    file::{ChainFileResolver, File, FileResolver, GoogleFileResolver},
-};
 
 use crate::{
     error::{Error, Result},
@@ -101,43 +98,23 @@ impl SchemaArgs {
                 .map(|root| root.join(typed))
                 .find(|path| path.exists());
             let path = canonical(below_root.as_ref().unwrap_or(typed))?;
-            text::read_file(&path).map_err(|error| {
-                Error::file(
-                    "read",
-                    typed,
-                    format!("{error} (descriptor sets need --descriptors)"),
-                )
+            let above = path.ancestors().skip(1).map(Path::to_owned);
+            let sources = Sources(roots.iter().cloned().chain(above).collect());
+            let set = sources.parse([&path]).map_err(|error| {
+                let advice = if error.is_file_not_found() {
+                    "; name its folder with -I"
+                } else if typed.extension().is_none_or(|it| it != "proto") {
+                    " (descriptor sets need --descriptors)"
+                } else {
+                    ""
+                };
+                Error::file("read", typed, format!("{error:?}{advice}"))
             })?;
-            let folders = Folders(
-                roots
-                    .iter()
-                    .cloned()
-                    .chain(path.ancestors().skip(1).map(Path::to_owned))
-                    .collect(),
-            );
-            let mut resolver = ChainFileResolver::new();
-            resolver.add(GoogleFileResolver::new());
-            resolver.add(folders.clone());
-            let mut compiler = Compiler::with_file_resolver(resolver);
-            // The `Debug` form contains the line and the column.
-            compiler
-                .include_imports(true)
-                .include_source_info(true)
-                .open_file(&path)
-                .map_err(|error| {
-                    let advice = if error.is_file_not_found() {
-                        "; name its folder with -I"
-                    } else if error.to_string().contains("'edition'") {
-                        "; files with editions need `protoc --include_imports -o FILE` and --descriptors"
-                    } else {
-                        ""
-                    };
-                    Error::file("read", typed, format!("{error:?}{advice}"))
-                })?;
             // One file may be imported under two names, and two files under one name. Each file keeps its first name if that is free.
             let mut rename = |name: &mut String| {
-                if let Some(path) = folders
+                if let Some(path) = sources
                     .find(name)
+                    .and_then(|path| path.canonicalize().ok())
                     .filter(|_| !name.starts_with("google/protobuf/"))
                 {
                     let free = if names.values().any(|used| used == name) {
@@ -148,7 +125,7 @@ impl SchemaArgs {
                     name.clone_from(names.entry(path).or_insert(free));
                 }
             };
-            for mut file in compiler.file_descriptor_set().file {
+            for mut file in set.file {
                 file.name
                     .iter_mut()
                     .chain(&mut file.dependency)
@@ -157,36 +134,5 @@ impl SchemaArgs {
             }
         }
         Ok(files)
-    }
-}
-
-/// Finds a file in the first folder that has it.
-#[derive(Clone)]
-struct Folders(Vec<PathBuf>);
-
-impl Folders {
-    fn find(&self, name: &str) -> Option<PathBuf> {
-        self.0
-            .iter()
-            .find_map(|folder| folder.join(name).canonicalize().ok())
-    }
-}
-
-impl FileResolver for Folders {
-    fn resolve_path(&self, path: &Path) -> Option<String> {
-        let names = self
-            .0
-            .iter()
-            .filter_map(|folder| path.strip_prefix(folder).ok()?.to_str());
-        names
-            .map(str::to_owned)
-            .find(|name| self.find(name).is_some_and(|found| found == path))
-    }
-
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        let path = self
-            .find(name)
-            .ok_or_else(|| protox::Error::file_not_found(name))?;
-        File::from_source(name, &text::read_file(&path).map_err(protox::Error::new)?)
     }
 }

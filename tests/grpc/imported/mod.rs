@@ -2,6 +2,7 @@
 
 mod layers;
 mod mounted;
+mod schemas;
 mod tonic_code;
 mod traits;
 

@@ -1,7 +1,5 @@
 //! The traits that `blixard-rpc-build` generates.
 
-use std::fs;
-
 use blixard_rpc::{Code, ConnectClient as _, Memory, Result, Router, connect, iroh_service};
 use blixard_rpc_build::Builder;
 use blixard_tests::folder::Folder;
@@ -104,37 +102,6 @@ async fn a_trait_that_misses_its_service_is_told_the_name() {
             .contains(r#"package = "shop.v1", name = "KV""#),
         "{status}"
     );
-}
-
-#[test]
-fn invalid_schemas_name_the_place_and_overwrite_nothing() {
-    let folder = Folder::new("imported");
-    let (file, out) = (folder.path().join("a.proto"), folder.path().join("out"));
-    let compile = |rest: &str| {
-        fs::write(&file, format!("syntax = 'proto3';\npackage a;\n{rest}")).unwrap();
-        Builder::new()
-            .out_dir(&out)
-            .compile([&file], [folder.path()])
-            .map_err(|it| it.to_string())
-    };
-    compile("message A {}").unwrap();
-    let before = fs::read(out.join("a.rs")).unwrap();
-    for (rest, says) in [
-        ("message B { Missing m = 1; }", "a.proto:3:13"),
-        ("message B { int32 = 1; }", "a.proto:3:"),
-        ("import 'b.proto';", "b.proto"),
-        ("enum E { E_A = 0; A = 1; }", "prost cannot"),
-    ] {
-        let error = compile(rest).unwrap_err();
-        assert!(error.contains(says), "{error}");
-    }
-    fs::write(out.join("mod.rs"), "// mine").unwrap();
-    assert!(
-        compile("message B {}")
-            .unwrap_err()
-            .contains("was not generated")
-    );
-    assert_eq!(fs::read(out.join("a.rs")).unwrap(), before);
 }
 
 #[test]

@@ -1,0 +1,113 @@
+//! The schemas that `blixard-rpc-build` accepts, and its errors for the others.
+
+use std::fs;
+
+use blixard_rpc_build::Builder;
+use blixard_tests::folder::Folder;
+
+/// A folder with `a.proto`, its imports and the generated code.
+struct Project(Folder);
+
+impl Project {
+    fn new() -> Self {
+        Self(Folder::new("imported"))
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.0.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+
+    /// Generates the package `a`. `rest` starts in line 2.
+    fn compile(&self, builder: Builder, rest: &str) -> Result<(), String> {
+        self.write("a.proto", format!("syntax = 'proto3'; package a;\n{rest}"));
+        let root = self.0.path();
+        builder
+            .out_dir(root.join("out"))
+            .compile([root.join("a.proto")], [root])
+            .map_err(|it| it.to_string())
+    }
+
+    fn code(&self) -> String {
+        fs::read_to_string(self.0.path().join("out/a.rs")).unwrap()
+    }
+
+    /// Checks the error of a schema, and that the previous code remains.
+    fn rejects(&self, rest: &str, place: &str, cause: &str) {
+        self.compile(Builder::new(), "message Previous {}").unwrap();
+        let before = self.code();
+        let error = self.compile(Builder::new(), rest).expect_err(rest);
+        assert!(
+            error.starts_with(place) && error.contains(cause),
+            "{rest}: {error}"
+        );
+        assert_eq!(self.code(), before);
+    }
+}
+
+#[test]
+fn invalid_schemas_name_the_place_and_overwrite_nothing() {
+    let project = Project::new();
+    project.write("cycle.proto", "\n\nimport 'a.proto';");
+    project.write("latin.proto", b"\n\n\n// caf\xe9\n");
+    project.write("wide.proto", b"\xff\xfe\n\0\0\xd8\n\0");
+    project.write("new.proto", "edition = '2023';");
+    for (rest, place, cause) in [
+        ("message B { Missing m = 1; }", "a.proto:2:13", "Missing"),
+        ("message B { int32 = 1; }", "a.proto:2:", "expected"),
+        ("import 'b.proto';", "a.proto:2:", "b.proto"),
+        ("import 'a.proto';", "a.proto:2:", "import cycle"),
+        ("import 'cycle.proto';", "cycle.proto:3:", "import cycle"),
+        ("import 'latin.proto';", "latin.proto:4:", "UTF-8"),
+        ("import 'wide.proto';", "wide.proto:2:", "UTF-8"),
+        ("import 'new.proto';", "new.proto:1:", "--descriptors"),
+    ] {
+        project.rejects(rest, place, cause);
+    }
+    project.write("out/mod.rs", "// mine");
+    let error = project.compile(Builder::new(), "message B {}").unwrap_err();
+    assert!(error.contains("was not generated"), "{error}");
+    assert!(project.code().contains("Previous"));
+}
+
+#[test]
+fn copies_of_built_in_files_are_ignored() {
+    let project = Project::new();
+    for name in ["descriptor", "timestamp", "compiler/plugin"] {
+        let name = format!("google/protobuf/{name}.proto");
+        project.write(&name, "option from_a_later_release = true;");
+        let rest = format!("import '{name}';");
+        project.compile(Builder::new(), &rest).unwrap();
+    }
+}
+
+#[test]
+fn files_of_windows_editors_are_read() {
+    let (project, text) = (Project::new(), "\u{feff}package a;\r\nmessage B {}\r\n");
+    let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<_>>();
+    for bytes in [
+        text.into(),
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
+    ] {
+        project.write("b.proto", bytes);
+        project
+            .compile(Builder::new(), "import 'b.proto';")
+            .unwrap();
+        assert!(project.code().contains("struct B"));
+    }
+}
+
+#[test]
+fn a_file_is_not_replaced_with_that_of_an_earlier_folder() {
+    let project = Project::new();
+    project.write("first/a.proto", "");
+    project.write("second/a.proto", "");
+    let path = |name| project.0.path().join(name);
+    let error = Builder::new()
+        .out_dir(path("out"))
+        .compile([path("second/a.proto")], ["first", "second"].map(path))
+        .unwrap_err();
+    assert!(error.to_string().contains("is shadowed by"), "{error}");
+}
