@@ -12,7 +12,7 @@ use prost_build::{Config, Module, ServiceGenerator};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 use protox::prost_reflect::DescriptorPool;
 
-use crate::{error::Error, locations, output, sources::Sources, traits::Traits};
+use crate::{error::Error, locations, names, output, sources::Sources, traits::Traits};
 
 /// Generates the code for `files` and their imports in a build script, with the default settings.
 ///
@@ -96,8 +96,9 @@ impl Builder {
     /// files: `mod.rs`, and `PACKAGE.rs` and `PACKAGE.descriptors` for each package.
     ///
     /// # Errors
-    /// Fails before it changes a file if the set is invalid, or if the folder has a source file of
-    /// the same name that was not generated. Also fails if a file cannot be written.
+    /// Fails before it changes a file if the set is invalid, if two declarations have the same name
+    /// in Rust, or if the folder has a source file of the same name that was not generated. Also
+    /// fails if a file cannot be written.
     pub fn compile_set(mut self, set: FileDescriptorSet) -> Result<Vec<PathBuf>, Error> {
         let folder = self
             .out_dir
@@ -122,13 +123,17 @@ impl Builder {
         let requests = schema
             .iter()
             .map(|file| (module(file), locations::completed(file)));
-        self.prost.service_generator(Box::new(self.traits));
-        // prost reports some schemas with a panic, such as enum values with the same name in Rust.
-        let modules = catch_unwind(AssertUnwindSafe(|| self.prost.generate(requests.collect())))
-            .map_err(|_| {
-                Error("prost cannot represent this schema in Rust; the reason is above".to_owned())
-            })?
-            .map_err(|error| Error(error.to_string()))?;
+        let generate = || {
+            names::check(&pool, &mut self.prost)?;
+            self.prost
+                .service_generator(Box::new(self.traits))
+                .generate(requests.collect())
+                .map_err(|error| Error(error.to_string()))
+        };
+        // prost reports some mistakes with a panic, such as malformed map entries in a set.
+        let modules = catch_unwind(AssertUnwindSafe(generate)).map_err(|_| {
+            Error("prost cannot represent this schema in Rust; the reason is above".to_owned())
+        })??;
         files.insert(
             "mod.rs".to_owned(),
             output::module_tree(modules.keys()).into(),

@@ -3,6 +3,7 @@
 mod builder;
 mod error;
 mod locations;
+mod names;
 mod output;
 mod sources;
 mod traits;

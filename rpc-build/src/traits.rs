@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use prost_build::{Method, Service, ServiceGenerator};
+use prost_build::{Method, Module, Service, ServiceGenerator};
 use prost_types::{FileDescriptorProto, method_options::IdempotencyLevel};
 
 use crate::output::descriptors_name;
@@ -13,23 +13,26 @@ pub(crate) struct Traits {
     pub(crate) has_context: bool,
     pub(crate) has_bodies: bool,
     pub(crate) others: Vec<Box<dyn ServiceGenerator>>,
-    /// The [`folded`] names of the types in each package.
-    names: HashMap<String, HashSet<String>>,
+    /// The [`folded`] names of the types in each module.
+    names: HashMap<Module, HashSet<String>>,
 }
 
 impl Traits {
     pub(crate) fn reserve_names(&mut self, file: &FileDescriptorProto) {
         let messages = file.message_type.iter().map(|it| it.name());
         let types = messages.chain(file.enum_type.iter().map(|it| it.name()));
-        self.names
-            .entry(file.package().to_owned())
-            .or_default()
-            .extend(types.map(folded));
+        self.used(file.package()).extend(types.map(folded));
+    }
+
+    /// Returns the names in the module of a package. `a.B` and `a.b` share a module.
+    fn used(&mut self, package: &str) -> &mut HashSet<String> {
+        let module = Module::from_protobuf_package_name(package);
+        self.names.entry(module).or_default()
     }
 
     /// Returns a name that is free together with the names that the macro derives from it.
     fn trait_name(&mut self, service: &Service) -> String {
-        let used = self.names.entry(service.package.clone()).or_default();
+        let used = self.used(&service.package);
         let mut name = service.name.clone();
         loop {
             let needed = ["", "client", "server", "service"].map(|end| folded(&name) + end);
@@ -46,7 +49,7 @@ impl Traits {
         let Some(name @ ("Context" | "Streaming")) = path.rsplit("::").next() else {
             return;
         };
-        let used = self.names.entry(package.to_owned()).or_default();
+        let used = self.used(package);
         let mut aliases = (1..).map(|number| format!("{name}{number}"));
         let alias = aliases
             .find(|it| used.insert(folded(it)))

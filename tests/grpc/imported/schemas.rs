@@ -111,3 +111,84 @@ fn a_file_is_not_replaced_with_that_of_an_earlier_folder() {
         .unwrap_err();
     assert!(error.to_string().contains("is shadowed by"), "{error}");
 }
+
+#[test]
+fn collisions_in_rust_name_both_places() {
+    let project = Project::new();
+    let cases = "\
+        type `FooBar`: message FooBar {} | message Foo_Bar {}
+        type `Ab`: message AB {} | enum Ab { X = 0; }
+        type `B`: message M { message B {} | message b {} }
+        type `BOneOf`: message M { message B {} message BOneOf {} | oneof b { bool c = 1; } }
+        variant `X`: enum E { E_X = 0; | X = 1; }
+        field `b`: message M { bool B = 1; | oneof b { bool c = 2; } }
+        field `b`: message M { oneof B { bool c = 1; } | oneof b { bool d = 2; } }
+        method `set_b`: enum E { X = 0; } message M { E b = 1; | optional bool set_b = 2; }
+        method `push_b`: enum E { X = 0; } message M { repeated E b = 1; | E push_b = 2; }
+        method `get_b`: enum E { X = 0; } message M { map<bool, E> b = 1; | E get_b = 2; }";
+    for case in cases.lines() {
+        let (name, rest) = case.trim().split_once(": ").unwrap();
+        for part in [name, "(a.proto:2:"] {
+            project.rejects(&rest.replace('|', "\n"), "a.proto:3:", part);
+        }
+    }
+    // Only proto2 allows fields that differ in case alone.
+    for (name, fields) in [
+        ("variant `Id`", "oneof o { bool id = 1;\nbool ID = 2; }"),
+        ("field `id`", "required bool id = 1;\nrequired bool ID = 2;"),
+    ] {
+        project.write("b.proto", format!("message M {{ {fields} }}"));
+        project.rejects("import 'b.proto';", "b.proto:2:", name);
+    }
+    for (other, name) in [("a", "type `B`"), ("A", "type `B`"), ("a.b", "module `b`")] {
+        project.write("b.proto", format!("package {other}; message b {{}}"));
+        for part in [name, "(b.proto:1:"] {
+            let rest = "import 'b.proto'; message B { message C {} }";
+            project.rejects(rest, "a.proto:2:", part);
+        }
+    }
+    for rest in [
+        "message _ {}",
+        "message M { bool __ = 1; }",
+        "service _ {}",
+        "message M {} service S { rpc _(M) returns (M); }",
+    ] {
+        project.rejects(rest, "a.proto:2:", "no name in Rust");
+    }
+}
+
+#[test]
+fn similar_names_that_differ_in_rust_are_accepted() {
+    let project = Project::new();
+    project.write("b.proto", "package a.b; message C {}");
+    project.write("upper.proto", "package A; service S {}");
+    let cases = "\
+        Foobar: message FooBar {} message Foobar {}
+        X = 0: enum E { option allow_alias = true; E_X = 0; X = 0; }
+        BOneOf: message M { message B {} oneof b { bool c = 1; } }
+        set_b: enum E { X = 0; } message M { optional E b = 1; bool set_b = 2; }
+        struct B: import 'b.proto'; message B { map<bool, bool> c = 1; optional bool d = 2; }
+        trait FooBarRpc: service FooBar {} service Foo_Bar {}
+        trait SRpc: import 'upper.proto'; service S {}
+        fn get_(: message M {} service S { rpc Get(M) returns (M); rpc get(M) returns (M); }";
+    for case in cases.lines() {
+        let (part, rest) = case.trim().split_once(": ").unwrap();
+        project.compile(Builder::new(), rest).unwrap();
+        assert!(project.code().contains(part), "{}", project.code());
+    }
+}
+
+#[test]
+fn settings_of_prost_resolve_collisions() {
+    let (values, types) = ("enum E { E_X = 0; X = 1; }", "message B {} message b {}");
+    let external = |name| Builder::new().prost(|it| it.extern_path(name, "::other::Name"));
+    for (builder, rest) in [
+        (Builder::new().prost(|it| it.retain_enum_prefix()), values),
+        (external(".a.E"), values),
+        (external(".a"), types),
+        (external(".a.B"), types),
+        (external(".a.b"), types),
+    ] {
+        Project::new().compile(builder, rest).unwrap();
+    }
+}
