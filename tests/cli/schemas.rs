@@ -1,5 +1,7 @@
 //! Editions, JSON forms, and schemas with a mistake.
 
+use std::time::Instant;
+
 use blixard_harness::tools;
 use blixard_rpc::{Result, iroh_service, serve, transport::grpc::GrpcServer};
 
@@ -138,4 +140,24 @@ async fn traits_are_imported_from_a_server_and_from_files() {
     user.fails("blixard import --proto a.proto --out a", 2, "a.proto:2:9")
         .await;
     assert_eq!(user.ok("cat a/_.rs").await, code);
+}
+
+#[tokio::test]
+async fn describing_a_large_schema_costs_about_as_much_as_listing_it() {
+    let user = User::new();
+    let services = (0..3000).map(|n| {
+        format!(
+            "message M{n} {{}}\n// Number {n}.\nservice S{n} {{ rpc Get(M{n}) returns (M{n}); }}\n"
+        )
+    });
+    user.write("a.proto", services.collect::<String>());
+    let start = Instant::now();
+    user.ok("blixard list --proto a.proto").await;
+    let listing = start.elapsed();
+    let text = user.ok("blixard describe --proto a.proto").await;
+    let describing = start.elapsed() - listing;
+    assert!(describing < listing * 10, "{describing:?}, {listing:?}");
+    for n in [0, 1500, 2999] {
+        assert!(text.contains(&format!("// Number {n}.\nservice S{n} ")));
+    }
 }

@@ -87,7 +87,7 @@ impl Describe {
         }
         let declarations = Declaration::with_types(named);
         let (mut lines, mut current) = (Vec::new(), String::new());
-        for (package, text) in declarations.iter().map(Declaration::text) {
+        for (package, text) in Declaration::texts(&declarations, &schema.pool) {
             if package != current && !package.is_empty() {
                 lines.extend([format!("package {package};"), String::new()]);
             }

@@ -1,6 +1,6 @@
 //! [`Declaration`]: a named part of a schema, as `.proto` text or as JSON.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use blixard_rpc::proto::print;
 use prost_reflect::{
@@ -134,8 +134,24 @@ impl Declaration {
         json!({ "name": self.name(), "kind": kind, "descriptor": descriptor })
     }
 
-    /// Returns the package, and the lines of the declaration with its comments.
-    pub(crate) fn text(&self) -> (String, Vec<String>) {
+    /// Returns the package of each declaration, and its lines with comments.
+    pub(crate) fn texts(all: &[Self], pool: &DescriptorPool) -> Vec<(String, Vec<String>)> {
+        let mut by_file = HashMap::new();
+        for file in pool.file_descriptor_protos() {
+            let info = file.source_code_info.iter();
+            let mut locations: Vec<_> = info.flat_map(|it| &it.location).collect();
+            locations.retain(|it| it.leading_comments.is_some());
+            locations.sort_by_key(|it| &it.path);
+            by_file.insert(file.name(), locations);
+        }
+        all.iter()
+            .map(|it| it.text(&by_file[it.file().name()]))
+            .collect()
+    }
+
+    /// Prints the declaration. The `locations` of its file are sorted by path, so that the locations
+    /// within a declaration are adjacent.
+    fn text(&self, locations: &[&Location]) -> (String, Vec<String>) {
         // A file that contains only this declaration. `to` is its place there, as field numbers of `descriptor.proto` and indices.
         let mut file = FileDescriptorProto::default();
         let (from, to): (_, &[i32]) = match self {
@@ -166,11 +182,11 @@ impl Declaration {
                 ..it.clone()
             })
         };
-        let location = original
-            .source_code_info
+        let start = locations.partition_point(|it| it.path.as_slice() < from);
+        let location = locations[start..]
             .iter()
-            .flat_map(|info| &info.location)
-            .filter_map(moved)
+            .copied()
+            .map_while(moved)
             .collect();
         file.source_code_info = Some(SourceCodeInfo { location });
         file.package.clone_from(&original.package);
