@@ -36,15 +36,10 @@ pub(crate) struct Describe {
 
 impl Describe {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
-        if self.schema.has_files() {
-            return self.print(Schema::of_files(&self.schema)?, output).await;
-        }
-        self.session
-            .run(async |session| {
-                self.print(Schema::open(&self.schema, session.connect()).await?, output)
-                    .await
-            })
-            .await
+        Schema::inspect(&self.schema, &self.session, async |schema| {
+            self.print(schema, output).await
+        })
+        .await
     }
 
     async fn print(&self, mut schema: Schema, output: Output) -> Result<()> {

@@ -41,15 +41,10 @@ pub(crate) struct Import {
 
 impl Import {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
-        if self.schema.has_files() {
-            return self.write(Schema::of_files(&self.schema)?, output).await;
-        }
-        self.session
-            .run(async |session| {
-                let schema = Schema::open(&self.schema, session.connect()).await?;
-                self.write(schema, output).await
-            })
-            .await
+        Schema::inspect(&self.schema, &self.session, async |schema| {
+            self.write(schema, output).await
+        })
+        .await
     }
 
     async fn write(&self, mut schema: Schema, output: Output) -> Result<()> {

@@ -19,6 +19,7 @@ use super::{declaration::Declaration, files::SchemaArgs};
 use crate::{
     error::{Error, Result},
     names,
+    session::SessionArgs,
 };
 
 #[derive(Clone, Debug)]
@@ -35,6 +36,23 @@ pub(crate) struct Schema {
 }
 
 impl Schema {
+    /// Runs a command that needs only the schema. Opens a session unless `args` has files.
+    pub(crate) async fn inspect(
+        args: &SchemaArgs,
+        session: &SessionArgs,
+        command: impl AsyncFnOnce(Self) -> Result<()>,
+    ) -> Result<()> {
+        if args.has_files() {
+            return command(Self::of_files(args)?).await;
+        }
+        session
+            .run(async move |session| {
+                let schema = Self::of_server(session.connect().await?).await?;
+                command(schema).await
+            })
+            .await
+    }
+
     /// Reads the files in `args`. Without files, it connects and asks the server for its services.
     pub(crate) async fn open(
         args: &SchemaArgs,
