@@ -29,13 +29,16 @@ pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
 
 /// Replaces the content of a file atomically.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let new = path.with_extension("new");
+    let new = path.with_extension(format!("{}.new", std::process::id()));
     layout::write_private(&new, text)?;
     rename(&new, path)
 }
 
-/// Syncs a file or a folder, and then gives it its final name.
+/// Syncs a file or a folder, and then gives it its final name. A replaced file keeps its owner.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    if to.exists() {
+        own_like(from, to)?;
+    }
     File::open(from)?.sync_all()?;
     fs::rename(from, to)?;
     sync_name(to)

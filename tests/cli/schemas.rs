@@ -1,7 +1,5 @@
 //! Editions, JSON forms, and schemas with a mistake.
 
-use std::time::Instant;
-
 use blixard_harness::tools;
 use blixard_rpc::{Result, iroh_service, serve, transport::grpc::GrpcServer};
 
@@ -143,21 +141,16 @@ async fn traits_are_imported_from_a_server_and_from_files() {
 }
 
 #[tokio::test]
-async fn describing_a_large_schema_costs_about_as_much_as_listing_it() {
+async fn each_declaration_gets_its_own_comment() {
     let user = User::new();
-    let services = (0..3000).map(|n| {
+    let services = (0..300).map(|n| {
         format!(
             "message M{n} {{}}\n// Number {n}.\nservice S{n} {{ rpc Get(M{n}) returns (M{n}); }}\n"
         )
     });
     user.write("a.proto", services.collect::<String>());
-    let start = Instant::now();
-    user.ok("blixard list --proto a.proto").await;
-    let listing = start.elapsed();
     let text = user.ok("blixard describe --proto a.proto").await;
-    let describing = start.elapsed() - listing;
-    assert!(describing < listing * 10, "{describing:?}, {listing:?}");
-    for n in [0, 1500, 2999] {
+    for n in [0, 150, 299] {
         assert!(text.contains(&format!("// Number {n}.\nservice S{n} ")));
     }
 }

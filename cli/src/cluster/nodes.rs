@@ -242,6 +242,14 @@ pub(super) struct Answers<T> {
 }
 
 impl<T> Answers<T> {
+    pub(super) const fn none(exit: Exit) -> Self {
+        Self {
+            found: Vec::new(),
+            silent: Vec::new(),
+            missing: Some(exit),
+        }
+    }
+
     /// Fails if a node has not answered, so that scripts notice an incomplete list.
     pub(super) fn complete(&self) -> Result<()> {
         self.missing.map_or(Ok(()), |exit| Err(Error::silent(exit)))

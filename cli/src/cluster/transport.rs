@@ -53,7 +53,7 @@ pub(crate) enum Transport {
     /// Take back the move that is in progress
     #[command(after_help = "Examples:\n  blixard transport cancel")]
     Cancel,
-    /// Forget all moves, so that the configuration files apply again, at once and without checks
+    /// Forget all moves, so that the configuration files apply again; they must allow the current transports
     #[command(after_help = "Examples:\n  blixard transport reset")]
     Reset,
 }

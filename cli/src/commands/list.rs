@@ -31,19 +31,17 @@ pub(crate) struct List {
 
 impl List {
     pub(crate) async fn run(mut self, output: Output) -> Result<()> {
-        if self.schema.has_files() {
-            // Files need no target, so a single name can be a service.
-            if self.service.is_none() && self.session.target.resolve().is_err() {
-                self.service = self.session.target.target.take();
-            }
-            return self.print(Schema::of_files(&self.schema)?, output).await;
+        // Files need no target, so a single name can be a service.
+        if self.schema.has_files()
+            && self.service.is_none()
+            && self.session.target.resolve().is_err()
+        {
+            self.service = self.session.target.target.take();
         }
-        self.session
-            .run(async |session| {
-                self.print(Schema::open(&self.schema, session.connect()).await?, output)
-                    .await
-            })
-            .await
+        Schema::inspect(&self.schema, &self.session, async |schema| {
+            self.print(schema, output).await
+        })
+        .await
     }
 
     async fn print(&self, mut schema: Schema, output: Output) -> Result<()> {

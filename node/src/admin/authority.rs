@@ -46,7 +46,7 @@ pub(crate) async fn replace(folder: &Path) -> Result<(), Failure> {
                 .await;
             trusted.map_err(|status| format!("node {}: {}", member.id, status.message()))?;
         }
-        admin.renew(folder).await?;
+        admin.renew(folder, true).await?;
         println!("all {} nodes {done}", members.len());
     }
     if folder.join(KEY_FILE).exists() {
@@ -58,12 +58,20 @@ pub(crate) async fn replace(folder: &Path) -> Result<(), Failure> {
 
 impl Admin {
     /// Fetches the authorities and a valid certificate into the folder. Returns whether a file has changed.
-    pub(super) async fn renew(&self, folder: &Path) -> Result<bool, Failure> {
+    /// Files that still work are replaced only if `early` is set.
+    pub(super) async fn renew(&self, folder: &Path, early: bool) -> Result<bool, Failure> {
         let own = folder.join("client/certificate.pem");
+        let old = fs::read_to_string(&own)?;
         let new = self
             .control(self.informed().await?.0)?
-            .credentials(fs::read_to_string(&own)?)
+            .credentials(old.clone(), early)
             .await?;
+        let works = new.certificate == old
+            && fs::read_to_string(folder.join(CERTIFICATE_FILE))?.contains(&new.authorities);
+        // The clock of the node may be wrong.
+        if !early && (works || !crate::certificates::is_current(&new.certificate)) {
+            return Ok(false);
+        }
         let mut has_changed = false;
         for (file, text) in [
             (folder.join(CERTIFICATE_FILE), new.authorities),

@@ -43,7 +43,7 @@ impl Admin {
     pub async fn updated(prefer: Prefer, folder: &Path) -> Result<(Self, Vec<u64>), Failure> {
         let mut admin = Self::preferring(prefer, folder).await?;
         // Meanwhile, the first calls connect. With an outdated certificate, only the renewal succeeds.
-        let (renewed, mut list) = tokio::join!(admin.renew(folder), admin.members());
+        let (renewed, mut list) = tokio::join!(admin.renew(folder, false), admin.members());
         if renewed.unwrap_or_default() {
             admin = admin.reopen(prefer, folder).await?;
             list = admin.members().await;

@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, future::join_all, stream::
 use tokio::time::{Instant, sleep};
 
 use super::status::{Admin, NO_LEADER};
-use crate::control::{Control as _, ControlClient, Placed, needs_upgrade};
+use crate::control::{Control as _, ControlClient, Fate, Placed, needs_upgrade};
 
 impl Admin {
     /// Returns the machines that the cluster knows: all, or those with one name. Without a leader,
@@ -18,11 +18,24 @@ impl Admin {
     /// Fails if no member of this release answers.
     pub async fn machines(&self, name: Option<&str>) -> Result<Vec<Placed>> {
         let control = self.control(self.informed().await?.0)?;
-        control
+        let all = control
             .machines(&Context::background(), name.map(str::to_owned))
-            .await?
+            .await?;
+        all.try_filter(|it| std::future::ready(it.fate != Fate::Forgotten))
             .try_collect()
             .await
+    }
+
+    /// Returns the current records of machines, including the forgotten ones. Needs a leader and an administrator.
+    pub(crate) async fn records(&self, name: Option<&str>) -> Result<Vec<Placed>> {
+        self.on_leader(async |it| {
+            it.plan().await?;
+            it.machines(&Context::background(), name.map(str::to_owned))
+                .await?
+                .try_collect()
+                .await
+        })
+        .await
     }
 
     /// Returns the first member that knows a leader, and that leader. Members get as long as the first
@@ -126,5 +139,5 @@ fn is_silence(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
-const ELECTION_PATIENCE: Duration = Duration::from_secs(15);
+const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);

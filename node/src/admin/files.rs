@@ -99,13 +99,18 @@ pub fn write_node(
         iroh: member.iroh.clone(),
         grpc: member.grpc.clone(),
     }));
+    let is_iroh_only =
+        settings.carry == "iroh" && joined.members.iter().all(|it| it.grpc.is_empty());
+    if is_iroh_only {
+        members[0].grpc.clear();
+    }
     let template = Template {
         id,
         cluster: &joined.cluster,
         listen: node.listen,
         paths: Paths::new(folder, own),
         relays: &relays,
-        is_iroh_only: settings.carry == "iroh" && members.iter().any(|it| it.grpc.is_empty()),
+        is_iroh_only,
         carry: "both",
         raft_carry: &settings.carry,
         election_timeout: settings.election_timeout,

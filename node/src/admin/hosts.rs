@@ -13,12 +13,12 @@ use blixard_services::{
     vm::{Change, MigrationMode, VmState, Vms as _, VmsClient},
 };
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{member::change, status::Admin};
 use crate::{
     Failure,
-    control::{Control as _, Fate},
+    control::{Control as _, Fate, Placed},
     monitor::inventory::all_machines,
 };
 
@@ -33,7 +33,11 @@ pub(crate) async fn remove(folder: &Path, id: u64, force: bool) -> Result<String
                  was changed"
             ).into());
         }
-        Ok(match cluster.remove(id).await?.changed {
+        // A removed node cannot report any more that its last machine has left.
+let is_kept = |it: &Placed| it.node == id && it.fate == Fate::Kept;
+let reported = async { while names.is_empty() && admin.machines(None).await.is_ok_and(|it| it.iter().any(is_kept)) { sleep(PAUSE).await; } };
+let _ = timeout(100 * PAUSE, reported).await;
+Ok(match cluster.remove(id).await?.changed {
             true if names.is_empty() => format!("{id} was removed and has no role any more"),
             true => format!("{id} was removed and has no role any more; it keeps the machines {names}"),
             false => format!("{id} was not a member"),
@@ -70,7 +74,7 @@ pub(crate) async fn drain(folder: &Path, id: u64) -> Result<String, Failure> {
                     Err(status) => problem = format!("node {to}: {}", OneLine(status.message())),
                 }
             }
-            problems += &format!("\n  {name}: {problem}");
+            problems += &format!("\n  {name}: {problem}.");
         }
         if !problems.is_empty() {
             return Err(format!(
@@ -89,15 +93,14 @@ pub(crate) async fn drain(folder: &Path, id: u64) -> Result<String, Failure> {
 pub(crate) async fn lose(folder: &Path, id: u64) -> Result<String, Failure> {
     change(folder, async |admin, cluster| {
         // Checks the role and the release of the leader before anything changes.
-        admin.on_leader(async |it| it.plan().await).await?;
+        let mut machines = admin.records(None).await?;
         if admin.answers(id).await {
             return Err(format!(
                 "node {id} answers: use `blixard member drain {id}`; nothing was changed"
             )
             .into());
         }
-        let mut machines = admin.machines(None).await?;
-        machines.retain(|it| it.node == id);
+        machines.retain(|it| it.node == id && it.fate != Fate::Forgotten);
         if !cluster.remove(id).await?.changed && machines.is_empty() {
             return Err(format!(
                 "the cluster has no node {id}: `blixard member ls` prints the members"
@@ -237,6 +240,8 @@ async fn migrate(source: &VmsClient, name: &str, to: u64) -> Result<(), Status> 
                 .await?;
             has_begun = true;
         }
-        sleep(Duration::from_millis(100)).await;
+        sleep(PAUSE).await;
     }
 }
+
+const PAUSE: Duration = Duration::from_millis(100);

@@ -69,6 +69,11 @@ impl Admin {
         let grpc = Pool::new(GrpcConnector::new().tls(tls).user_agent(FOLLOWING_AGENT)?);
         let mut channels = BTreeMap::new();
         for member in &layout.members {
+            // A member without gRPC has the port 0.
+            if layout.url(member).ends_with(":0") {
+                channels.insert(member.id, Channel::new(iroh.channel(member.peer())));
+                continue;
+            }
             let there: GrpcPeer = layout.url(member).parse()?;
             let there = there.key(*member.key.as_bytes());
             let dual =
@@ -240,8 +245,8 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
 }
 
 /// Error of a status without a leader.
-pub const NO_LEADER: &str =
-    "no leader is known: a majority of the members must run and reach each other";
+pub const NO_LEADER: &str = "no leader is known: a majority of the members must run and reach each other; \
+     if a majority is lost for ever, use `node recover`";
 
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Time for a connection through a relay at a round trip of more than one second.

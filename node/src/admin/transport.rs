@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use blixard_rpc::{Context, Result, Status, runner::Transport};
+use blixard_rpc::{Code, Context, Result, Status, runner::Transport};
 use futures_util::future::join_all;
 
 use super::status::Admin;
@@ -34,6 +34,8 @@ pub async fn reports(admin: &Admin) -> Vec<(u64, Result<Report>)> {
     let explain = |status| {
         if needs_upgrade(&status) {
             Status::failed_precondition("the node needs an upgrade")
+        } else if status.code() == Code::DeadlineExceeded {
+            Status::unavailable("it does not answer; check that the node runs")
         } else {
             status
         }
@@ -148,7 +150,7 @@ pub async fn run(
     Ok(())
 }
 
-/// Takes back the move in progress. With `reset`, the configuration files apply again.
+/// Takes back the move in progress. With `reset`, makes the configuration files apply again instead.
 ///
 /// # Errors
 ///

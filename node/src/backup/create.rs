@@ -126,6 +126,9 @@ async fn write_all(
             write(archive, &mut omissions, Some(*id), files).await
         };
         machines.await.map_err(|error| {
+            if error.is::<std::io::Error>() {
+                return format!("the backup cannot be written: {error}");
+            }
             format!("the machines of node {id} cannot be read: {error}\nUse `--nodes` to choose other nodes, or `--nodes none`.")
         })?;
     }

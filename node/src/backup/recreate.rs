@@ -28,21 +28,25 @@ pub async fn recreate(
     nodes: &[u64],
     backup: Option<&Path>,
 ) -> Result<(u64, Vm, Vec<String>), Failure> {
-    let known = admin
-        .on_leader(async |it| it.plan().await)
-        .await
-        .and(admin.machines(Some(name)).await)?;
+    let mut known = admin.records(Some(name)).await?;
+    let lost = Vec::from_iter(
+        known
+            .iter()
+            .filter(|it| it.fate != Fate::Kept)
+            .map(|it| it.vm.uuid.clone()),
+    );
+    known.retain(|it| it.fate != Fate::Forgotten);
     // A machine that has never run is left from an interrupted command.
     let (mut old, nodes) = match known.into_iter().min_by_key(|it| it.fate != Fate::Kept) {
         Some(it) if it.fate == Fate::Lost => (it, by_free_memory(admin, nodes).await),
-        Some(it) if it.vm.state == VmState::Created && admin.answers(it.node).await => { let node = it.node; (it, vec![node]) }
+        Some(it) if it.vm.state == VmState::Created && !lost.is_empty() && admin.answers(it.node).await => { let node = it.node; (it, vec![node]) }
         Some(Placed { node, .. }) => return Err(format!("{name} belongs to node {node}; if that node is gone for ever, run `blixard member lost {node}`").into()),
         None => return Err(format!("there is no vm {name:?}; `blixard vm ls` lists the names").into()),
     };
     let saved = match backup.map(Path::to_owned) {
         Some(path) => {
             let vm = old.vm.clone();
-            Some(spawn_blocking(move || Saved::find(path, &vm)).await??)
+            Some(spawn_blocking(move || Saved::find(path, &vm, &lost)).await??)
         }
         None => None,
     };
@@ -57,7 +61,7 @@ pub async fn recreate(
             .create(name.to_owned(), old.vm.spec.clone(), Change::default())
             .await
         {
-            problems += &format!("\n  node {node}: {}", OneLine(status.message()));
+            problems += &format!("\n  node {node}: {}.", OneLine(status.message()));
             continue;
         }
         let vm = configure(&vms, &old).await?;
@@ -142,8 +146,8 @@ struct Saved {
 }
 
 impl Saved {
-    /// Checks the archive, and finds the machine by its UUID or else by its name.
-    fn find(archive: PathBuf, vm: &Vm) -> io::Result<Self> {
+    /// Checks the archive, and finds the machine or else one of its `lost` predecessors.
+    fn find(archive: PathBuf, vm: &Vm, lost: &[String]) -> io::Result<Self> {
         let mut files = Omissions::default();
         let created = archive::read(&archive, |file, _, data| files.note(file, data))?
             .created
@@ -152,13 +156,12 @@ impl Saved {
             .machines()?
             .into_iter()
             .flat_map(|(node, all)| all.into_iter().map(move |it| (node, it)));
-        let mut named: Vec<_> = all.filter(|it| it.1.vm.name == vm.name).collect();
-        if named.len() > 1 {
-            named.retain(|it| it.1.vm.uuid == vm.uuid);
-        }
-        let (node, found) = named.pop().ok_or_else(|| {
+        let found = all
+            .filter(|it| lost.contains(&it.1.vm.uuid))
+            .max_by_key(|it| it.1.vm.uuid == vm.uuid);
+        let (node, found) = found.ok_or_else(|| {
             io::Error::other(format!(
-                "{} lacks the machine {}; nothing was changed",
+                "{} lacks the machine {}, or has only another one with its name; nothing was changed",
                 archive.display(),
                 vm.name
             ))

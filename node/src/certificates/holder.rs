@@ -75,9 +75,12 @@ impl Holder {
     /// Returns the authorities, and the certificate of a client or its replacement.
     ///
     /// A replacement has no host name, and gives no role: its key link is signed by the client's key.
-    pub(crate) fn for_client(&self, pem: String) -> Result<(String, String), Failure> {
+    pub(crate) fn for_client(&self, pem: String, early: bool) -> Result<(String, String), Failure> {
         let (authority, old) = (Authority::open(&self.folder)?, first(&pem)?);
-        if authority.has_issued(&old) && old.valid.contains(&SystemTime::now()) {
+        let trusted = Fields::of_pem(authority.pem()).unwrap_or_default();
+        let may_stay = authority.has_issued(&old)
+            || !early && trusted.iter().any(|it| it.subject == old.issuer);
+        if may_stay && old.valid.contains(&SystemTime::now()) {
             return Ok((authority.pem().to_owned(), pem));
         }
         let links = old.names.iter().filter(|it| it.starts_with("blixard-key:"));
@@ -109,6 +112,11 @@ impl Holder {
             Authority::open(&self.folder)?.issue(&own.names, &own.public_key, NODE_VALIDITY)?;
         Ok(durable::replace(certificate_file, &pem)?)
     }
+}
+
+/// Returns whether a certificate is valid by the clock of this host.
+pub(crate) fn is_current(pem: &str) -> bool {
+    first(pem).is_ok_and(|it| it.valid.contains(&SystemTime::now()))
 }
 
 fn first(pem: &str) -> Result<Fields, Failure> {

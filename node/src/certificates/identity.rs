@@ -183,7 +183,7 @@ fn attempt(certificate: &Path, authority: &Path, valid: Duration) -> Duration {
 const DAY: u64 = 24 * 60 * 60;
 
 /// Interval after a failed attempt. Each attempt logs a warning.
-const RETRY_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 const LONGEST_INTERVAL: Duration = Duration::from_secs(5);

@@ -5,5 +5,5 @@ mod holder;
 mod identity;
 mod x509;
 
-pub(crate) use holder::Holder;
+pub(crate) use holder::{Holder, is_current};
 pub use identity::{Renewal, Renewed, create, renew};

@@ -102,6 +102,16 @@ impl Dialler {
         }
     }
 
+    /// Opens a connection over iroh and drops it, so that a member learns the address of this node.
+    ///
+    /// iroh sends handshakes only on the path that it has selected for a peer, and selects again only
+    /// when a connection or a path is added. Otherwise it can keep the address of an earlier process.
+    pub(crate) async fn announce(&self, member: &MemberSettings) {
+        if let Some(((connector, _), peer)) = self.iroh.as_ref().zip(member.iroh_peer()) {
+            let _ = connector.dial(peer).await;
+        }
+    }
+
     /// Returns a channel that uses only one transport.
     pub(crate) fn connect_over(
         &self,

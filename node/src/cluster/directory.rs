@@ -113,7 +113,12 @@ impl Directory {
                 "this node was removed from its cluster: call a member",
             ));
         }
-        let member = self.member(id)?;
+        self.channel_to(self.member(id)?)
+    }
+
+    /// Returns the channel to a member, even if this node was removed.
+    pub(crate) fn channel_to(&self, member: MemberSettings) -> Result<Channel> {
+        let id = member.id;
         let mut channels = self
             .0
             .channels

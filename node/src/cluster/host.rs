@@ -555,8 +555,12 @@ impl ClusterHost {
             .await
     }
 
-    async fn admit(&self, token: TokenUse) -> Result<JoinResponse> {
+    async fn admit(&self, mut token: TokenUse) -> Result<JoinResponse> {
         let members = self.0.directory.members();
+        // The new node of a cluster on iroh alone opens no port for gRPC.
+        if members.iter().all(|it| it.grpc.is_none()) {
+            token.peer.grpc.clear();
+        }
         let admitted = self
             .0
             .admissions

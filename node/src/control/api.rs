@@ -25,7 +25,7 @@ pub trait Control {
 
     /// For nodes: calls all other members over both transports, until `during` has passed.
     #[rpc(idempotent)]
-    async fn probe(&self, #[tag(1)] during: Duration) -> Result<Vec<Probe>>;
+    async fn probe(&self, #[tag(1)] during: Duration) -> Result<Vec<Contact>>;
 
     /// For the leader: checks a move, and begins it unless `dry_run` is set. If the same move is in
     /// progress, returns that move.
@@ -36,7 +36,7 @@ pub trait Control {
     #[rpc(idempotent, deadline = "5s")]
     async fn plan(&self) -> Result<Plan>;
 
-    /// For the leader: takes back the move in progress. With `reset`, also forgets earlier moves.
+    /// For the leader: takes back the move in progress. With `reset`, forgets earlier moves instead.
     #[rpc(idempotent, deadline = "10s")]
     async fn cancel_move(&self, cx: &Context, #[tag(1)] reset: bool) -> Result<()>;
 
@@ -92,9 +92,10 @@ pub trait Control {
         alone: bool,
     ) -> Result<()>;
 
-    /// Returns the authorities, and a valid replacement for the caller's certificate.
+    /// Returns the authorities, and the caller's certificate or a valid replacement. With `early`, also
+    /// replaces a certificate of a previous authority that is still trusted.
     #[rpc(idempotent, deadline = "5s", max_message = "1 MiB")]
-    async fn credentials(&self, #[tag(1)] certificate: String) -> Result<Credentials>;
+    async fn credentials(&self, certificate: String, early: bool) -> Result<Credentials>;
 }
 
 /// Transports that the cluster has chosen.
@@ -148,6 +149,8 @@ pub struct Report {
     pub grpc_callers: Vec<Caller>,
     /// Keys of the clients that have called over iroh in that time.
     pub iroh_callers: Vec<String>,
+    /// Services that were moved to a transport which the configuration file closes.
+    pub overridden: Vec<String>,
 }
 
 /// Use of one service since the start of a member.
@@ -211,7 +214,7 @@ pub struct Caller {
 #[message]
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
-pub struct Probe {
+pub struct Contact {
     /// Id of the called member.
     pub node: u64,
     /// `iroh` or `grpc`.

@@ -18,7 +18,7 @@ use tokio::{fs, io::AsyncWriteExt as _, sync::Mutex};
 
 use super::{
     api::{
-        Caller, Control, Credentials, DiskPart, Fate, Move, Placed, Plan, Probe, Removal, Report,
+        Caller, Contact, Control, Credentials, DiskPart, Fate, Move, Placed, Plan, Removal, Report,
         Traffic, Usage,
     },
     membership, mover,
@@ -53,6 +53,7 @@ impl ControlHost {
         let mut report = Report {
             plan,
             is_pinned,
+            overridden: self.routing.overridden(),
             ..Report::default()
         };
         for (short, full) in SERVICES {
@@ -185,6 +186,9 @@ impl ControlHost {
             durable::create_folder(&folder)?;
             durable::rename(&drafts.join(file), &folder.join(file))?;
         }
+        if let Some(host) = self.machines.as_ref().filter(|_| !files.is_empty()) {
+            host.mark_restored(&machine).await?;
+        }
         Ok(machine)
     }
 }
@@ -203,7 +207,7 @@ impl Control for ControlHost {
         self.own_report()
     }
 
-    async fn probe(&self, during: Duration) -> Result<Vec<Probe>> {
+    async fn probe(&self, during: Duration) -> Result<Vec<Contact>> {
         Ok(mover::probe(&self.shared, during).await)
     }
 
@@ -225,15 +229,19 @@ impl Control for ControlHost {
 
     async fn cancel_move(&self, cx: &Context, reset: bool) -> Result<()> {
         let mut plan = self.plan().await?;
-        if plan.moving.take().is_some() {
-            plan.failure = Some("an administrator has cancelled it".to_owned());
-        } else if !reset {
-            return Err(Status::failed_precondition(
-                "no move is in progress; `blixard transport move` also goes back",
-            ));
-        }
-        if reset {
-            plan.moved.clear();
+        let refused = |why| Err(Status::failed_precondition(why));
+        match (plan.moving.take(), reset) {
+            (Some(_), false) => plan.failure = Some("an administrator has cancelled it".to_owned()),
+            (Some(_), true) => {
+                return refused("a move is in progress: run `blixard transport cancel` first");
+            }
+            (None, false) => {
+                return refused("no move is in progress; `blixard transport move` also goes back");
+            }
+            (None, true) => {
+                mover::check_files(&self.shared, &|| self.own_report()).await?;
+                plan.moved.clear();
+            }
         }
         mover::store(&self.shared, plan).await?;
         self.audit(
@@ -310,7 +318,8 @@ impl Control for ControlHost {
             .map(|it| it.key.to_string());
         let is_replaced = successor.is_some() && successor != self.gate.key_of(cx.peer());
         Ok(Removal {
-            is_lost: is_replaced || machines.iter().any(|it| it.fate != Fate::Kept),
+            is_lost: is_replaced
+                || !machines.is_empty() && machines.iter().all(|it| it.fate != Fate::Kept),
         })
     }
 
@@ -368,12 +377,14 @@ impl Control for ControlHost {
         Ok(())
     }
 
-    async fn credentials(&self, certificate: String) -> Result<Credentials> {
+    async fn credentials(&self, certificate: String, early: bool) -> Result<Credentials> {
         if self.shared.is_formed() {
             self.check_current()?;
         }
-        let (authorities, certificate) =
-            self.certificates.for_client(certificate).map_err(refused)?;
+        let (authorities, certificate) = self
+            .certificates
+            .for_client(certificate, early)
+            .map_err(refused)?;
         Ok(Credentials {
             authorities,
             certificate,

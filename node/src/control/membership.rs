@@ -5,11 +5,11 @@ use std::time::Duration;
 use blixard_rpc::{Context, Result, Status, runner::Transport, transport::grpc::GrpcPeer};
 use blixard_services::vm::{VmHost, qemu::Qemu};
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     api::{Control as _, ControlClient, Removal, needs_upgrade},
-    publisher::stop_copy,
+    publisher::{should_run, stop_copy},
     shared::Shared,
 };
 use crate::{cluster::peers::check_addresses, monitor::inventory::all_machines};
@@ -58,7 +58,7 @@ pub(super) async fn set_address(
                 .connect_over(&member, Transport::Iroh)
                 .or_else(|_| shared.directory.channel(node))?;
             ControlClient::new(channel)
-                .with(2 * shared.replica.patience())
+                .with(5 * shared.replica.patience())
                 .certify(host)
                 .await
                 .map_err(refused)?;
@@ -68,7 +68,7 @@ pub(super) async fn set_address(
         if node != shared.id && !address.is_empty() {
             let client = ControlClient::new(dialler.connect_over(&member, transport)?);
             client
-                .with(2 * shared.replica.patience())
+                .with(5 * shared.replica.patience())
                 .leader()
                 .await
                 .map_err(refused)?;
@@ -78,35 +78,45 @@ pub(super) async fn set_address(
 }
 
 /// Asks the other members whether this node was removed, whenever it has no leader. A removed node
-/// then calls nobody until a leader adds it again.
+/// then calls nobody until a leader adds it again. Only while its machines run, it keeps asking,
+/// because it may still be declared lost.
 pub(crate) async fn watch_removal(shared: Shared, machines: Option<VmHost<Qemu>>) {
-    let has_place = || shared.leader().is_some() && shared.directory.has_id(shared.id);
     loop {
         sleep(INTERVAL).await;
-        if has_place() || !shared.is_formed() {
+        let was_removed = shared.replica.is_removed();
+        if !shared.is_formed() || shared.leader().is_some() && shared.directory.has_id(shared.id) {
+            if was_removed {
+                shared.replica.set_removed(false);
+            }
+            continue;
+        }
+        if was_removed && !runs_any(machines.as_ref()).await {
             continue;
         }
         let Some(removal) = ask(&shared).await else {
+            announce(&shared).await;
             continue;
         };
         if let Some(host) = machines.as_ref().filter(|_| removal.is_lost)
             && let Err(status) = stop_all(host).await
         {
             tracing::warn!(%status, "a machine of this lost node cannot be stopped yet");
-            continue;
         }
-        tracing::warn!(
-            kind = "member",
-            "this node was removed from its cluster, and calls no member any more: stop it, or run \
-             `blixard member add {}`",
-            shared.id
-        );
-        shared.replica.set_removed(true);
-        while !has_place() {
-            sleep(INTERVAL).await;
+        if !was_removed {
+            tracing::warn!(
+                kind = "member",
+                "this node was removed from its cluster, and calls no member once its machines have stopped"
+            );
+            shared.replica.set_removed(true);
         }
-        shared.replica.set_removed(false);
     }
+}
+
+async fn runs_any(host: Option<&VmHost<Qemu>>) -> bool {
+    let Some(host) = host else { return false };
+    all_machines(host)
+        .await
+        .is_ok_and(|it| it.0.iter().any(should_run))
 }
 
 async fn ask(shared: &Shared) -> Option<Removal> {
@@ -115,13 +125,24 @@ async fn ask(shared: &Shared) -> Option<Removal> {
         .members()
         .into_iter()
         .filter(|it| it.id != shared.id);
-    let asked =
-        others.map(|it| async move { shared.client(it.id)?.removal(&Context::background()).await });
+    let asked = others.map(|it| async move {
+        ControlClient::new(shared.directory.channel_to(it)?)
+            .removal(&Context::background())
+            .await
+    });
     join_all(asked)
         .await
         .into_iter()
         .flatten()
         .max_by_key(|it| it.is_lost)
+}
+
+/// Shows the members where this node is. It may have no leader because its address has changed.
+async fn announce(shared: &Shared) {
+    let members = shared.directory.members();
+    let others = members.iter().filter(|it| it.id != shared.id);
+    let dialled = join_all(others.map(|it| shared.directory.dialler().announce(it)));
+    let _ = tokio::join!(timeout(shared.replica.patience(), dialled), sleep(INTERVAL));
 }
 
 async fn stop_all(host: &VmHost<Qemu>) -> Result<()> {

@@ -13,8 +13,8 @@ mod shared;
 mod verdict;
 
 pub use api::{
-    Caller, Control, ControlClient, ControlService, Credentials, DiskPart, Fate, Move, Placed,
-    Plan, Probe, Removal, Report, Traffic, Usage,
+    Caller, Contact, Control, ControlClient, ControlService, Credentials, DiskPart, Fate, Move,
+    Placed, Plan, Removal, Report, Traffic, Usage,
 };
 pub(crate) use api::{ControlServer, NAME, needs_upgrade, policy};
 pub(crate) use host::ControlHost;

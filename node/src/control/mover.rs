@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    api::{Control as _, ControlClient, Move, Plan, Probe, Report, Traffic, needs_upgrade},
+    api::{Contact, Control as _, ControlClient, Move, Plan, Report, Traffic, needs_upgrade},
     plan::{self, SERVICES},
     shared::Shared,
     verdict::{self, ByMember},
@@ -37,7 +37,7 @@ pub(super) async fn begin(
         step: 0,
         ..wanted
     };
-    let refused = |why: String| Status::failed_precondition(format!("{why}; nothing was changed"));
+
     if plan::transport(&moving.to).name() != moving.to || moving.observe > MAX_OBSERVE {
         return Err(Status::invalid_argument(
             "a move goes to iroh or grpc, and observes a step for at most 1h",
@@ -75,6 +75,18 @@ pub(super) async fn begin(
     if !problems.is_empty() {
         return Err(refused(problems.join("; ")));
     }
+    for member in shared.directory.members() {
+        let channel = shared
+            .directory
+            .dialler()
+            .connect_over(&member, plan::transport(&moving.to));
+        channel.map_err(|_| {
+            refused(format!(
+                "node {} has no address for {}: set mode = \"dual\" on all nodes, and use `blixard member address`",
+                member.id, moving.to
+            ))
+        })?;
+    }
     let probes = probes(shared, Duration::ZERO).await;
     let unreachable = verdict::unreachable(&moving.to, &probes)
         .map(|why| format!("{why}; check the firewall, and that both have mode = \"dual\""));
@@ -91,6 +103,27 @@ pub(super) async fn begin(
         store(shared, plan.clone()).await?;
     }
     Ok(plan)
+}
+
+/// Checks that the files of all members keep the current transports open.
+pub(super) async fn check_files(shared: &Shared, own: OwnReport<'_>) -> Result<()> {
+    for (id, report) in reports(shared, own).await {
+        let why = match report {
+            Ok(report) if report.overridden.is_empty() => continue,
+            Err(status) if needs_upgrade(&status) => continue,
+            Ok(report) => format!(
+                "the file of node {id} names another transport for {}: change and reload it, or move back first",
+                report.overridden.join(", ")
+            ),
+            Err(_) => format!("node {id} does not answer: start or remove it"),
+        };
+        return Err(refused(why));
+    }
+    Ok(())
+}
+
+fn refused(why: String) -> Status {
+    Status::failed_precondition(why + "; nothing was changed")
 }
 
 /// Stores a changed plan, unless another change has come first.
@@ -211,7 +244,10 @@ async fn observe(
             all.latency()
         );
         if let [Some(new), Some(old)] = verdict::round_trips(&moving.to, &probes) {
-            text += &format!("; round trip {new:.1?}, was {old:.1?}");
+            text += &format!(
+                "; round trip {new:.1?} ({}: {old:.1?})",
+                plan::transport(&moving.to).other().name()
+            );
         }
         for member in shared
             .directory
@@ -241,7 +277,7 @@ async fn reports(shared: &Shared, own: OwnReport<'_>) -> ByMember<Result<Report>
     join_all(asked).await.into_iter().collect()
 }
 
-async fn probes(shared: &Shared, during: Duration) -> ByMember<Vec<Probe>> {
+async fn probes(shared: &Shared, during: Duration) -> ByMember<Vec<Contact>> {
     let deadline = during + 4 * shared.replica.patience();
     let asked = shared.directory.members().into_iter().map(|it| async move {
         let remote = async { shared.client(it.id)?.with(deadline).probe(during).await };
@@ -264,7 +300,7 @@ fn answered<T>(all: impl IntoIterator<Item = (u64, Result<T>)>) -> ByMember<T> {
 }
 
 /// Calls all other members over both transports.
-pub(super) async fn probe(shared: &Shared, during: Duration) -> Vec<Probe> {
+pub(super) async fn probe(shared: &Shared, during: Duration) -> Vec<Contact> {
     let (end, patience) = (
         Instant::now() + during.min(MAX_OBSERVE),
         shared.replica.patience(),
@@ -296,7 +332,7 @@ pub(super) async fn probe(shared: &Shared, during: Duration) -> Vec<Probe> {
             };
             probes.push(async move {
                 let result = measured.await;
-                Probe {
+                Contact {
                     node,
                     transport: transport.name().to_owned(),
                     error: result.as_ref().err().map(|it| it.message().to_owned()),

@@ -1,7 +1,7 @@
 //! [`Publisher`]: keeps the registry in line with the machines of this node.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -95,6 +95,9 @@ impl Publisher {
     async fn publish(&self, host: &VmHost<Qemu>) -> Result<Option<u64>> {
         let (shared, leader, began) = (&self.shared, self.leader()?, Instant::now());
         let known = registry::of_node(shared, shared.id).await?;
+        let (known, lost): (Vec<_>, Vec<_>) =
+            known.into_iter().partition(|it| it.fate == Fate::Kept);
+        let lost: BTreeSet<_> = lost.into_iter().map(|it| it.vm.uuid).collect();
         let mut known: BTreeMap<_, _> = known
             .into_iter()
             .map(|it| (it.vm.name.clone(), it))
@@ -104,10 +107,7 @@ impl Publisher {
         for vm in own {
             self.claims().remove(&vm.name);
             let before = known.remove(&vm.name);
-            if before
-                .as_ref()
-                .is_some_and(|it| it.fate != Fate::Kept && it.vm.uuid == vm.uuid)
-            {
+            if before.is_none() && lost.contains(&vm.uuid) {
                 stop_copy(host, &vm).await?;
             }
             let hardware = host.get_hardware(vm.name.clone()).await?.hardware;
@@ -115,7 +115,7 @@ impl Publisher {
                 .extend(Some(self.placed(vm, hardware)).filter(|it| before.as_ref() != Some(it)));
         }
         self.claims().retain(|_, until| *until > began);
-        for (name, gone) in known.into_iter().filter(|it| it.1.fate == Fate::Kept) {
+        for (name, gone) in known {
             if gone.store != shared.replica.store_id() {
                 changed.push(Placed {
                     fate: Fate::Lost,
@@ -168,9 +168,13 @@ impl Publisher {
     }
 }
 
+pub(super) const fn should_run(vm: &Vm) -> bool {
+    matches!(vm.desired, DesiredState::Running | DesiredState::Paused)
+}
+
 /// Switches off a machine that may run on another node. Its disks stay.
 pub(super) async fn stop_copy(host: &VmHost<Qemu>, vm: &Vm) -> Result<()> {
-    if matches!(vm.desired, DesiredState::Running | DesiredState::Paused) {
+    if should_run(vm) {
         if vm.migration.is_some() {
             host.cancel_migration(vm.name.clone(), true, Change::default())
                 .await?;

@@ -1,4 +1,5 @@
-//! The machines of all nodes in the replicated map, under `machine/NAME/NODE`.
+//! The machines of all nodes in the replicated map, under `machine/NAME/NODE`. The key of a lost
+//! machine continues with `/UUID`, so that a new machine cannot overwrite it.
 //!
 //! A node's own records decide what runs. The registry only keeps new names unique, and remembers
 //! the machines of a node that does not answer.
@@ -8,8 +9,7 @@ use blixard_services::{
     auth::redacted,
     vm::{Cause, Reason, Vm, VmState},
 };
-use futures_util::future::join_all;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::{
     api::{Fate, Placed},
@@ -17,12 +17,10 @@ use super::{
 };
 use crate::monitor::Others;
 
-/// Returns the machines that are not forgotten, from the copy of this member.
+/// Returns all records, or those with one name, from the copy of this member.
 pub(super) async fn machines(shared: &Shared, name: Option<&str>) -> Result<Vec<Placed>> {
     let prefix = name.map_or_else(|| PREFIX.to_owned(), |name| format!("{PREFIX}{name}/"));
-    let mut all: Vec<Placed> = shared.scan(&prefix).await?;
-    all.retain(|it| it.fate != Fate::Forgotten);
-    Ok(all)
+    shared.scan(&prefix).await
 }
 
 /// Asks the other members whether they run, and returns their machines for the status page.
@@ -43,7 +41,7 @@ pub(crate) async fn others(shared: Shared) -> Others {
     let answering: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
     let all = machines(shared, None).await.unwrap_or_default().into_iter();
     let machines = all
-        .filter(|it| it.node != shared.id || it.fate == Fate::Lost)
+        .filter(|it| it.node != shared.id && it.fate == Fate::Kept || it.fate == Fate::Lost)
         .map(|it| {
             let it = Placed {
                 vm: redacted(it.vm),
@@ -103,7 +101,7 @@ pub(super) async fn claim(shared: &Shared, new: Placed) -> Result<()> {
                 "node {0} has a machine {name}: use another name; if that node is gone for ever, run \
                  `blixard member lost {0}`", holder.node)));
         }
-        put(&shared, new).await
+        shared.put(&key(name, new.node), &new).await
     }).await
 }
 
@@ -126,23 +124,10 @@ pub(super) async fn publish(
             )
             .await?;
             let stored = changed.into_iter().map(|it| async move {
-                let (name, replaces) = (it.vm.name.clone(), it.fate == Fate::Kept);
-                let is_new = shared.get::<Placed>(&key(&name, node))?.vm.uuid.is_empty();
-                put(shared, Placed { node, ..it }).await?;
-                // Not at the claim, because the creation may still have failed.
-                for lost in machines(shared, Some(&name)).await? {
-                    if replaces && is_new && lost.fate == Fate::Lost {
-                        put(
-                            shared,
-                            Placed {
-                                fate: Fate::Forgotten,
-                                ..lost
-                            },
-                        )
-                        .await?;
-                    }
+                match it.fate {
+                    Fate::Kept => keep(shared, Placed { node, ..it }).await,
+                    _ => lose(shared, Placed { node, ..it }).await,
                 }
-                Ok(())
             });
             try_join_all(stored).await.map(drop)
         })
@@ -158,28 +143,67 @@ pub(super) async fn give_up(shared: &Shared, node: u64, forget: Option<String>) 
                     "node {node} is a member: run `blixard member lost {node}`"
                 )));
             }
-            let (from, fate) = if forget.is_some() {
-                (Fate::Lost, Fate::Forgotten)
+            let shared = &shared;
+            let from = if forget.is_some() {
+                Fate::Lost
             } else {
-                (Fate::Kept, Fate::Lost)
+                Fate::Kept
             };
-            let mut chosen = machines(&shared, forget.as_deref()).await?;
+            let mut chosen = machines(shared, forget.as_deref()).await?;
             chosen.retain(|it| it.node == node && it.fate == from);
-            try_join_all(
-                chosen
-                    .into_iter()
-                    .map(|it| put(&shared, Placed { fate, ..it })),
-            )
-            .await
-            .map(drop)
+            let done = chosen.into_iter().map(|it| async move {
+                match from {
+                    Fate::Kept => lose(shared, it).await,
+                    _ => bury(shared, it, Fate::Forgotten).await,
+                }
+            });
+            try_join_all(done).await.map(drop)
         })
         .await
 }
 
-async fn put(shared: &Shared, machine: Placed) -> Result<()> {
+/// Records a machine that its node has. A new one replaces the lost machines with its name. The
+/// claim does not do that, because the creation may still fail.
+async fn keep(shared: &Shared, machine: Placed) -> Result<()> {
+    let key = key(&machine.vm.name, machine.node);
+    let is_new = shared.get::<Placed>(&key)?.vm.uuid.is_empty();
+    shared.put(&key, &machine).await?;
+    if is_new {
+        for old in machines(shared, Some(&machine.vm.name)).await? {
+            if old.fate != Fate::Kept
+                && (old.node, &old.vm.uuid) == (machine.node, &machine.vm.uuid)
+            {
+                shared.remove(&lost_key(&old)).await?;
+            } else if old.fate == Fate::Lost {
+                bury(shared, old, Fate::Forgotten).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Frees the name of a machine, unless a newer machine has it.
+async fn lose(shared: &Shared, machine: Placed) -> Result<()> {
+    let key = key(&machine.vm.name, machine.node);
+    if shared.get::<Placed>(&key)?.vm.uuid == machine.vm.uuid {
+        bury(shared, machine, Fate::Lost).await?;
+        shared.remove(&key).await?;
+    }
+    Ok(())
+}
+
+async fn bury(shared: &Shared, machine: Placed, fate: Fate) -> Result<()> {
     shared
-        .put(&key(&machine.vm.name, machine.node), &machine)
+        .put(&lost_key(&machine), &Placed { fate, ..machine })
         .await
+}
+
+fn lost_key(machine: &Placed) -> String {
+    format!(
+        "{}/{}",
+        key(&machine.vm.name, machine.node),
+        machine.vm.uuid
+    )
 }
 
 fn key(name: &str, node: u64) -> String {

@@ -154,6 +154,21 @@ impl Routing {
         (state.plan.clone(), state.is_pinned)
     }
 
+    /// Returns the services that were moved to a transport which the file closes.
+    pub(super) fn overridden(&self) -> Vec<String> {
+        let State { plan, file, .. } = &*self.lock();
+        let is_closed = |&(short, full): &(&str, &str)| {
+            plan.moved
+                .get(short)
+                .map(|it| plan::transport(it))
+                .is_some_and(|it| !file.0.of(full).on(it) || short == RAFT && !file.1.serves(it))
+        };
+        self.own()
+            .filter(is_closed)
+            .map(|it| it.0.to_owned())
+            .collect()
+    }
+
     /// Returns the current transports by the short names of the services.
     pub(super) fn carriers(&self) -> BTreeMap<&'static str, Carry> {
         let strategy = self.served.current();

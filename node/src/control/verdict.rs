@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::api::{Move, Probe, Report, Traffic};
+use super::api::{Contact, Move, Report, Traffic};
 
 /// Values by the ids of the members that have answered.
 pub(super) type ByMember<T> = BTreeMap<u64, T>;
@@ -35,7 +35,7 @@ pub(super) fn traffic(
 }
 
 /// Names a pair of running members that the target does not connect.
-pub(super) fn unreachable(to: &str, probes: &ByMember<Vec<Probe>>) -> Option<String> {
+pub(super) fn unreachable(to: &str, probes: &ByMember<Vec<Contact>>) -> Option<String> {
     over(probes, |it| it == to)
         .filter(|(_, it)| probes.contains_key(&it.node))
         .find_map(|(from, it)| {
@@ -51,7 +51,7 @@ pub(super) fn unreachable(to: &str, probes: &ByMember<Vec<Probe>>) -> Option<Str
 pub(super) fn worse(
     moving: &Move,
     traffic: &BTreeMap<String, Traffic>,
-    probes: &ByMember<Vec<Probe>>,
+    probes: &ByMember<Vec<Contact>>,
 ) -> Option<String> {
     let is_slow = |now: Duration, then: Duration| now > then * MAX_SLOWDOWN + NOISE;
     if let [Some(new), Some(old)] = round_trips(&moving.to, probes)
@@ -84,7 +84,7 @@ pub(super) fn worse(
 }
 
 /// Returns the longest round trip over the target, and over the other transport.
-pub(super) fn round_trips(to: &str, probes: &ByMember<Vec<Probe>>) -> [Option<Duration>; 2] {
+pub(super) fn round_trips(to: &str, probes: &ByMember<Vec<Contact>>) -> [Option<Duration>; 2] {
     [true, false].map(|is_target| {
         let probes = over(probes, |it| (it == to) == is_target);
         probes
@@ -95,9 +95,9 @@ pub(super) fn round_trips(to: &str, probes: &ByMember<Vec<Probe>>) -> [Option<Du
 }
 
 fn over(
-    probes: &ByMember<Vec<Probe>>,
+    probes: &ByMember<Vec<Contact>>,
     is_meant: impl Fn(&str) -> bool,
-) -> impl Iterator<Item = (u64, &Probe)> {
+) -> impl Iterator<Item = (u64, &Contact)> {
     let all = probes
         .iter()
         .flat_map(|(from, all)| all.iter().map(|it| (*from, it)));
@@ -159,10 +159,10 @@ mod tests {
             (0, 60, 1, Some("calls")),
             (0, 10, 30, Some("a round")),
         ] {
-            let probes = [("iroh", round_trip), ("grpc", 1)].map(|(name, time)| Probe {
+            let probes = [("iroh", round_trip), ("grpc", 1)].map(|(name, time)| Contact {
                 transport: name.into(),
                 round_trip: ms(time),
-                ..Probe::default()
+                ..Contact::default()
             });
             let found = worse(
                 &moving,

@@ -103,7 +103,16 @@ impl Carried {
                 .and_then(|it| it.address)
                 .map(|it| it.ip().to_string())
                 .unwrap_or_default();
-            let over_grpc = http.map(|_| format!("at {from} ({agent:.64})"));
+            let over_grpc = http.map(|_| {
+                format!(
+                    "at {from} ({:.64})",
+                    if follows {
+                        "blixard, which also has iroh"
+                    } else {
+                        agent
+                    }
+                )
+            });
             callers.insert(
                 key,
                 Seen {
@@ -155,7 +164,12 @@ impl<D: Dispatch> Dispatch for Counting<D> {
             return self.inner.dispatch(request).await;
         };
         self.carried.lock().calls.entry(route).or_default().begun += 1;
-        let began = Instant::now();
+        let mut call = InFlight {
+            carried: &self.carried,
+            route,
+            began: Instant::now(),
+            has_failed: None,
+        };
         let result = self.inner.dispatch(request).await;
         let faults = [
             Code::Unavailable,
@@ -163,11 +177,8 @@ impl<D: Dispatch> Dispatch for Counting<D> {
             Code::Internal,
             Code::Unknown,
         ];
-        let mut counts = self.carried.lock();
-        let count = counts.calls.entry(route).or_default();
-        count.answered += 1;
-        count.errors += u64::from(result.as_ref().is_err_and(|it| faults.contains(&it.code())));
-        count.time += began.elapsed();
+        call.has_failed = Some(result.as_ref().is_err_and(|it| faults.contains(&it.code())));
+        drop(call);
         result
     }
 
@@ -177,6 +188,25 @@ impl<D: Dispatch> Dispatch for Counting<D> {
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
         self.inner.resolve(path)
+    }
+}
+
+/// Counts the end of a call on drop, so that a call whose caller has given up counts too.
+struct InFlight<'a> {
+    carried: &'a Carried,
+    route: (&'static str, &'static str),
+    began: Instant,
+    has_failed: Option<bool>,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let (took, mut counts) = (self.began.elapsed(), self.carried.lock());
+        let count = counts.calls.entry(self.route).or_default();
+        count.answered += 1;
+        // Callers also cancel because another member has answered first.
+        count.errors += u64::from(self.has_failed.unwrap_or(took.as_secs() >= 1));
+        count.time += took;
     }
 }
 

@@ -122,6 +122,40 @@ async fn duplicate_names_are_adopted_and_machines_need_no_quorum() {
         .await;
     cluster.kill(2).await;
     cluster.until("! blixard node status -n 1").await;
-    cluster.says("vm ls", 3, "web   2     unknown").await;
+    cluster.says("vm ls -n 2", 3, "web   2     unknown").await;
     cluster.says("vm start web -n 1", 0, "running").await;
+}
+
+#[tokio::test]
+async fn a_removed_node_stops_its_copy_and_a_namesake_is_not_restored() {
+    if !installed("qemu-system-x86_64") || !lab::enter() {
+        return;
+    }
+    let cluster = with_images(2).await;
+    cluster.form().await;
+    cluster
+        .says(&format!("{CREATE} web -n 2"), 0, "created")
+        .await;
+    cluster
+        .says("vm recreate web", 1, "belongs to node 2")
+        .await;
+    cluster
+        .ok("blixard node backup c/admin old.tar && blixard vm delete web")
+        .await;
+    let web = cluster
+        .json(&format!("blixard {CREATE} web -n 2 --start"))
+        .await;
+    let runs = format!("grep -q qemu /proc/{}/cmdline", web["process"]["pid"]);
+    cluster
+        .says("member rm 2 --force", 0, "keeps the machines web")
+        .await;
+    cluster
+        .until(&format!("grep 'was removed' 2.log && {runs}"))
+        .await;
+    cluster.says("member lost 2", 0, "web is lost").await;
+    cluster.until(&format!("! {runs}")).await;
+    cluster
+        .says("vm recreate web --backup old.tar", 1, "another one")
+        .await;
+    cluster.says("vm recreate web", 0, "web on node 1").await;
 }

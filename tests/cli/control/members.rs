@@ -15,9 +15,7 @@ async fn a_grown_cluster_changes_its_first_node_an_address_and_its_authority() {
         .ok("blixard node join $(blixard node token --role viewer) viewer")
         .await;
     for id in 2..=3 {
-        cluster.ok(&format!("blixard node join $(blixard node token --role node) c/node-{id} --listen 127.0.42.{id} --port 74{id}0")).await;
-        cluster.up(id).await;
-        cluster.until(&format!("blixard member lead {id}")).await;
+        cluster.join(id).await;
     }
     cluster
         .ok("grep 'created the token.*caller=' 1.log && grep 'has joined.*caller=' 1.log")

@@ -52,6 +52,17 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
+    /// Adds a node with a token, and makes it the leader.
+    async fn join(&mut self, id: u64) {
+        let token = self.ok("blixard node token --role node").await;
+        self.ok(&format!(
+            "blixard node join {token} c/node-{id} --listen 127.0.42.{id} --port 74{id}0"
+        ))
+        .await;
+        self.up(id).await;
+        self.until(&format!("blixard member lead {id}")).await;
+    }
+
     async fn kill(&mut self, id: u64) {
         self.nodes.remove(&id).unwrap().child.kill().await.unwrap();
     }

@@ -26,7 +26,7 @@ async fn a_cluster_moves_under_load_and_stays_after_restarts() {
         .says("transport move iroh kw", 2, "no service")
         .await;
     cluster.says("transport cancel", 1, "no move").await;
-    cluster.writing(Prefer::Iroh, cluster.moves(forth)).await;
+    cluster.writing(cluster.moves(forth)).await;
     for id in 1..=3 {
         cluster.kill(id).await;
     }
@@ -35,7 +35,7 @@ async fn a_cluster_moves_under_load_and_stays_after_restarts() {
     }
     cluster.until("blixard kv put a 1").await;
     cluster.carries("iroh").await;
-    cluster.writing(Prefer::Iroh, cluster.moves(back)).await;
+    cluster.writing(cluster.moves(back)).await;
 
     let stock = "call https://127.0.42.1:7400 KvService/Get '{\"key\": \"a\"}' --user-agent shop \
                  --cacert c/admin/authority.pem --cert c/admin/client/certificate.pem \
@@ -44,7 +44,10 @@ async fn a_cluster_moves_under_load_and_stays_after_restarts() {
     cluster.says(status, 0, "(shop").await;
     cluster.says(forth, 1, "add --yes").await;
     cluster.moves("transport move iroh --yes").await;
-    cluster.says(stock, 3, "iroh").await;
+    cluster.says(stock, 1, "call it over iroh").await;
+    cluster
+        .says("transport reset", 1, "names another transport")
+        .await;
 
     cluster
         .ok("printf '[transport]\\npinned = true' >>c/node-1/node.toml")
@@ -68,7 +71,7 @@ async fn a_move_goes_back_without_udp_and_outlives_its_leader() {
     cluster.form().await;
     cluster.until("blixard member lead 1").await;
     cluster
-        .writing(Prefer::Grpc, async {
+        .writing(async {
             let mut moving = cluster.spawn("blixard transport move iroh --observe 1s 2>said");
             while !moving.line().await.starts_with("[1/") {}
             lab::run(
@@ -79,13 +82,15 @@ async fn a_move_goes_back_without_udp_and_outlives_its_leader() {
         })
         .await;
     cluster.ok("grep 'taken back' said").await;
-    cluster.says("transport status", 0, "status   grpc ").await;
+    cluster
+        .until("blixard transport status | grep 'status   grpc  '")
+        .await;
     cluster.says("transport move iroh", 1, "over iroh").await;
     lab::run("nft delete table t");
     cluster.until("blixard transport move iroh --dry-run").await;
 
     cluster
-        .spawn("blixard transport move iroh --observe 200ms")
+        .spawn("blixard transport move iroh --observe 500ms")
         .line()
         .await;
     cluster.kill(1).await;
@@ -105,15 +110,17 @@ async fn a_cluster_starts_on_iroh_alone() {
     if !lab::enter() {
         return;
     }
-    let cluster = Cluster::unformed(2, "--iroh-only").await;
+    let mut cluster = Cluster::unformed(1, "--iroh-only").await;
     cluster.form().await;
     cluster
-        .ok("blixard kv put a 1 && ! ss -ltn | grep :7400")
+        .says("transport move grpc", 1, "no address for grpc")
+        .await;
+    cluster.join(2).await;
+    cluster
+        .ok("blixard kv put a 1 && ! { ss -ltn; blixard member ls; } | grep 'LISTEN.*:74.0\\|https'")
         .await;
     cluster.carries("iroh").await;
-    cluster
-        .says("transport move grpc", 1, "nothing was changed")
-        .await;
+    cluster.says("transport reset", 0, "files choose").await;
 }
 
 impl Cluster {
@@ -126,7 +133,9 @@ impl Cluster {
             {
                 (0, ..) => return,
                 (_, _, said) => assert!(
-                    said.contains("instead of") && !said.contains("fail"),
+                    ["take ", "takes ", "no answer within"]
+                        .iter()
+                        .any(|it| said.contains(it)),
                     "{said}"
                 ),
             }
@@ -142,12 +151,21 @@ impl Cluster {
     }
 
     /// Writes to all nodes during `work`. No write may fail, and none is repeated.
-    async fn writing(&self, prefer: Prefer, work: impl Future<Output = ()>) {
-        let admin = Admin::preferring(prefer, &self.path("c/admin"))
-            .await
-            .unwrap();
+    async fn writing(&self, work: impl Future<Output = ()>) {
+        let mut admins = Vec::new();
+        for prefer in [Prefer::Iroh, Prefer::Grpc] {
+            admins.push(
+                Admin::preferring(prefer, &self.path("c/admin"))
+                    .await
+                    .unwrap(),
+            );
+        }
         let (mut writers, (done, is_done)) = (JoinSet::new(), watch::channel(false));
-        for (id, channel) in admin.channels.clone() {
+        for (id, channel) in admins
+            .iter()
+            .flat_map(|it| it.channels.values().cloned())
+            .enumerate()
+        {
             let (kv, cx, is_done) = (
                 KvClient::new(channel),
                 Context::background(),
@@ -160,7 +178,7 @@ impl Cluster {
                     kv.put(&cx, id.to_string(), count.to_string())
                         .await
                         .unwrap();
-                    sleep(Duration::from_millis(30)).await;
+                    sleep(Duration::from_millis(100)).await;
                 }
                 assert_eq!(
                     kv.get(&cx, id.to_string()).await.unwrap(),

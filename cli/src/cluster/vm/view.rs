@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 
 use super::machine::{MESSAGE, Machine, print_event, reason};
 use crate::{
+    cluster::nodes::Answers,
     cluster::{
         format::{age, print_list, size, to_json, word},
         nodes::{Nodes, of_node},
@@ -29,7 +30,11 @@ pub(super) async fn list(nodes: &Nodes) -> Result<()> {
         }
     });
     let (lists, known) = tokio::join!(lists, nodes.admin.machines(None));
-    let mut lists = lists?;
+    // The only selected node may be down while the others know its machines.
+    let mut lists = match lists {
+        Err(error) if known.is_ok() && error.exit == Exit::Unreachable => Answers::none(error.exit),
+        lists => lists?,
+    };
     let answered: Vec<_> = lists.found.iter().map(|it| it.0).collect();
     // Earlier releases know only their own machines.
     for it in known.unwrap_or_default() {

@@ -20,7 +20,7 @@ use crate::{
     disk_space::{self, free_bytes},
     redb_recovery,
     vm::{
-        api::DesiredState,
+        api::{Change, DesiredState, VmState},
         backend::{Hypervisor, is_own_file},
         records::{RECORDS_FILE, Record, blocking},
     },
@@ -39,6 +39,30 @@ pub struct VmBackup {
 }
 
 impl<H: Hypervisor> VmHost<H> {
+    /// Records that a new machine has received the overlays of a backup. It then counts as stopped, so
+    /// that an edit cannot change their base images.
+    ///
+    /// # Errors
+    /// Returns `ABORTED` if the machine was started or deleted meanwhile.
+    pub async fn mark_restored(&self, name: &str) -> Result<()> {
+        let edit = |record: Option<&Record>, now| {
+            let mut record = record
+                .filter(|it| it.life.state == VmState::Created)
+                .and_then(|it| it.backed_up(now))
+                .ok_or_else(|| {
+                    Status::aborted("the machine was started or deleted during its restore")
+                })?;
+            record.life.state = VmState::Stopped;
+            Ok(Some(record))
+        };
+        self.0
+            .shared
+            .records
+            .change(name, Change::default(), "Restore", edit)
+            .await
+            .map(drop)
+    }
+
     /// Copies the records and the disks of the machines to `folder`, which must be empty or new. A node that gets the content of `folder` in
     /// its data folder has the machines.
     ///
