@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use blixard_rpc::{
     CallOptions, Channel, Code, Pool,
-    runner::{DualChannel, Prefer},
+    runner::{Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Prefer},
     status::OneLine,
     transport::{
         grpc::{ClientTls, GrpcConnector, GrpcPeer},
@@ -42,7 +42,12 @@ impl Admin {
     ///
     /// Returns an error if the folder does not contain a cluster.
     pub async fn of(folder: &Path) -> Result<Self, Failure> {
-        Self::preferring(Prefer::default(), folder).await
+        // Writes cannot be repeated, so they stay on gRPC until a move to iroh has passed its trial.
+        let writes = Carry::Both(Prefer::Grpc);
+        let strategy = MigrationStrategy::default()
+            .service("blixard.kv.v1.KvService", writes)
+            .service("raft_cluster.v1.Node", writes);
+        Self::open(strategy, folder).await
     }
 
     /// Opens the client, with the transport that it uses if a member serves both.
@@ -51,16 +56,20 @@ impl Admin {
     ///
     /// Returns an error if the folder does not contain a cluster.
     pub async fn preferring(prefer: Prefer, folder: &Path) -> Result<Self, Failure> {
+        Self::open(MigrationStrategy::new(Carry::Both(prefer)), folder).await
+    }
+
+    async fn open(strategy: MigrationStrategy, folder: &Path) -> Result<Self, Failure> {
         let layout = Layout::open(folder)
             .map_err(|error| format!("{}: no cluster was made here: {error}", folder.display()))?;
         let network = Relays::open(folder)?.network();
         let network = network.map_err(|why| format!("{}: {why}", folder.display()))?;
         // gRPC does not pass NAT.
-        let prefer = if network.relays().is_empty() {
-            prefer
+        let preference = Migration::new(if network.relays().is_empty() {
+            strategy
         } else {
-            Prefer::Iroh
-        };
+            MigrationStrategy::new(Carry::Both(Prefer::Iroh))
+        });
         let endpoint = network.endpoint().secret_key(layout.client_secret()?);
         let endpoint = endpoint.bind().await?;
         let iroh = Pool::new(IrohConnector::new(endpoint.clone()).network(network));
@@ -76,8 +85,12 @@ impl Admin {
             }
             let there: GrpcPeer = layout.url(member).parse()?;
             let there = there.key(*member.key.as_bytes());
-            let dual =
-                DualChannel::preferring(prefer, iroh.channel(member.peer()), grpc.channel(there));
+            let dual = DualChannel::with_config(
+                iroh.channel(member.peer()),
+                grpc.channel(there),
+                DualConfig::default(),
+                preference.clone(),
+            );
             channels.insert(member.id, Channel::new(dual));
         }
         Ok(Self {

@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use blixard_raft_transport::{Network, Transport, TransportConfig};
-use blixard_rpc::runner::{self, Carry, DualConfig, Migration, MigrationStrategy, Prefer};
+use blixard_rpc::runner::{self, DualConfig, Migration, MigrationStrategy};
 use blixard_rpc::{
     Channel, NetworkConfig, Pool, Result, Status,
     runner::DualChannel,
@@ -89,10 +89,9 @@ impl Dialler {
         Ok(transport)
     }
 
-    /// Sets the transport that all channels use if a member accepts both.
-    pub(crate) fn prefer(&self, prefer: Prefer) {
-        self.preference
-            .set(MigrationStrategy::new(Carry::Both(prefer)));
+    /// Sets the transport that all channels try first for each service.
+    pub(crate) fn prefer(&self, strategy: MigrationStrategy) {
+        self.preference.set(strategy);
     }
 
     pub(crate) const fn has(&self, transport: runner::Transport) -> bool {

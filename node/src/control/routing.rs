@@ -88,6 +88,7 @@ impl Routing {
                 "`blixard transport move` overrides the configuration file for these services"
             );
         }
+        self.steer(&next.plan);
         *state = next;
         Ok(())
     }
@@ -110,16 +111,26 @@ impl Routing {
             return Ok(());
         }
         state.plan = plan;
-        // Forwarded writes cannot be repeated, so they stay off a transport that is on trial.
-        let moving = state.plan.moving.as_ref();
-        let proven = moving.map(|it| plan::settled(RAFT, plan::transport(&it.to).other()).prefer());
-        self.shared
-            .directory
-            .dialler()
-            .prefer(proven.unwrap_or_default());
         let (strategy, mode) = self.choose(&state);
         self.served.set(strategy);
+        self.steer(&state.plan);
         self.raft.set_mode(mode)
+    }
+
+    /// Calls other members as this node serves. Forwarded writes cannot be repeated, so they stay off a
+    /// transport that is closed or on trial.
+    fn steer(&self, plan: &Plan) {
+        let mut strategy = self.served.current().as_ref().clone();
+        if let Some(moving) = plan.moving.as_ref().filter(|it| !it.is_closing()) {
+            let proven = plan::settled(RAFT, plan::transport(&moving.to).other());
+            for (_, full) in self
+                .own()
+                .filter(|it| moving.services.iter().any(|name| name == it.0))
+            {
+                strategy = strategy.service(full, proven);
+            }
+        }
+        self.shared.directory.dialler().prefer(strategy);
     }
 
     fn choose(&self, state: &State) -> (MigrationStrategy, Mode) {

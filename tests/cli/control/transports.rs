@@ -7,7 +7,7 @@ use blixard_node::{
     kv::{Kv as _, KvClient},
     status::Admin,
 };
-use blixard_rpc::{Context, runner::Prefer};
+use blixard_rpc::Context;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 use super::{Cluster, manual};
@@ -72,8 +72,10 @@ async fn a_move_goes_back_without_udp_and_outlives_its_leader() {
     cluster.until("blixard member lead 1").await;
     cluster
         .writing(async {
-            let mut moving = cluster.spawn("blixard transport move iroh --observe 1s 2>said");
-            while !moving.line().await.starts_with("[1/") {}
+            let mut moving =
+                cluster.spawn("blixard transport move iroh status kv raft --observe 2s 2>said");
+            // The next step opens iroh for the writes.
+            while !moving.line().await.starts_with("[2/") {}
             lab::run(
                 "nft 'table t { chain c { type filter hook input priority 0; \
                   meta l4proto udp ip daddr 127.0.42.3 drop; }; }'",
@@ -152,20 +154,9 @@ impl Cluster {
 
     /// Writes to all nodes during `work`. No write may fail, and none is repeated.
     async fn writing(&self, work: impl Future<Output = ()>) {
-        let mut admins = Vec::new();
-        for prefer in [Prefer::Iroh, Prefer::Grpc] {
-            admins.push(
-                Admin::preferring(prefer, &self.path("c/admin"))
-                    .await
-                    .unwrap(),
-            );
-        }
+        let admin = Admin::of(&self.path("c/admin")).await.unwrap();
         let (mut writers, (done, is_done)) = (JoinSet::new(), watch::channel(false));
-        for (id, channel) in admins
-            .iter()
-            .flat_map(|it| it.channels.values().cloned())
-            .enumerate()
-        {
+        for (id, channel) in admin.channels.clone() {
             let (kv, cx, is_done) = (
                 KvClient::new(channel),
                 Context::background(),
@@ -178,7 +169,7 @@ impl Cluster {
                     kv.put(&cx, id.to_string(), count.to_string())
                         .await
                         .unwrap();
-                    sleep(Duration::from_millis(100)).await;
+                    sleep(Duration::from_millis(40)).await;
                 }
                 assert_eq!(
                     kv.get(&cx, id.to_string()).await.unwrap(),

@@ -1,9 +1,12 @@
 //! TLS configuration of servers and clients with rustls, and identification of peers by their certificates.
 
-use std::{fmt, io, path::PathBuf, sync::Arc};
+use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::rustls::server::ResolvesServerCert;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, copy, sink},
+    time::timeout,
+};
+use tokio_rustls::rustls::{Error, server::ResolvesServerCert};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, client,
     rustls::{
@@ -35,6 +38,9 @@ const ALPN: &[u8] = b"h2";
 
 /// Name of an argument in error messages.
 const AUTHORITIES: &str = "authorities";
+
+/// Time for which a refused client can read the reason.
+const ALERT_LINGER: Duration = Duration::from_secs(1);
 
 /// Certificate of a server, and optionally the authorities of its clients' certificates.
 ///
@@ -161,10 +167,19 @@ impl ServerTls {
             })
         });
         let acceptor = TlsAcceptor::from(changed.unwrap_or_else(|| Arc::clone(&self.0)));
-        let stream = acceptor
-            .accept(io)
-            .await
-            .map_err(|error| TlsError::of_handshake(Side::Server, error))?;
+        let stream = match acceptor.accept(io).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, mut io)) => {
+                // With TLS 1.3, the client sends before it learns that its certificate is refused. A
+                // socket that is closed with unread data sends a reset, which can overtake the alert.
+                if let Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) =
+                    error.get_ref().and_then(|it| it.downcast_ref())
+                {
+                    let _ = timeout(ALERT_LINGER, copy(&mut io, &mut sink())).await;
+                }
+                return Err(TlsError::of_handshake(Side::Server, error));
+            }
+        };
         let peer = peer(stream.get_ref().1.peer_certificates());
         Ok((stream, peer))
     }
