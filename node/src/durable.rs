@@ -4,11 +4,8 @@
 use std::{
     fs::{self, File},
     io,
-    path::Path,
-};
-use std::{
     os::unix::fs::{MetadataExt as _, lchown},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use crate::layout;

@@ -6,19 +6,14 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::runner::ServerConfig;
 use blixard_rpc::{
     Channel, Layer as _, Peer, Router, Status,
-    middleware::Measure,
-    observe::Metrics,
-    runner::Running,
-    transport::iroh::{Endpoint, IrohServer},
-};
-use blixard_rpc::{
     call::Request,
-    middleware::{Next, from_fn},
-    runner::{Carry, MigrationStrategy},
+    middleware::{Measure, Next, from_fn},
+    observe::Metrics,
+    runner::{Carry, MigrationStrategy, Running, ServerConfig},
     status::OneLine,
+    transport::iroh::{Endpoint, IrohServer},
 };
 use blixard_services::{
     auth::{Access, Policy, Role},
@@ -38,12 +33,15 @@ use tokio::{
 
 use crate::{
     Failure,
-    certificates::{Renewal, authority::NODE_VALIDITY},
+    archive::RESTORED,
+    certificates::{Holder, Renewal, authority::NODE_VALIDITY},
     cluster::{
         ClusterHost, Parts, admission_store::AdmissionStore, dialler::Dialler,
         directory::Directory, enter::enter, gate::Gate, introduce::Introducer,
+        tokens::TokensService,
     },
-    config::{ConfigFile, ImageSettings, NodeConfig, PageSettings, VmSettings, log},
+    config::{ConfigFile, ImageSettings, NodeConfig, PageSettings, VmSettings, log, over_both},
+    control::{self, ControlHost, ControlServer, Publisher, Routing, Shared},
     disabled::Disabled,
     monitor::{
         Events, Host,
@@ -60,13 +58,6 @@ use crate::{
         kv::{KvHost, KvServer},
     },
     systemd::Systemd,
-};
-use crate::{
-    archive::RESTORED,
-    certificates::Holder,
-    cluster::tokens::TokensService,
-    config::over_both,
-    control::{self, ControlHost, ControlServer, Publisher, Routing, Shared},
 };
 
 /// Runs a node until it receives SIGTERM or SIGINT. On SIGHUP, the node reloads the transports of its services, the

@@ -5,8 +5,15 @@ use std::path::Path;
 use blixard_node::command::MemberCommand;
 use clap::Subcommand;
 
-use super::{image::Image, kv::Kv, member, node::Node, nodes::NodeArgs, vm::Vm};
-use super::{nodes::ClusterArgs, transport::Transport};
+use super::{
+    image::Image,
+    kv::Kv,
+    member,
+    node::Node,
+    nodes::{ClusterArgs, NodeArgs},
+    transport::Transport,
+    vm::Vm,
+};
 use crate::{error::Result, output::Output};
 
 #[derive(Debug, Subcommand)]

@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
-use blixard_node::admin::status::NO_LEADER;
-use blixard_node::command::{MemberCommand, NodeCommand};
+use blixard_node::{
+    admin::status::NO_LEADER,
+    command::{MemberCommand, NodeCommand},
+};
 use blixard_services::{
     node::{NodeHealth as _, NodeHealthClient},
     status::{NodeStatus as _, NodeStatusClient},

@@ -1,17 +1,15 @@
 //! [`Nodes`]: the nodes to which a command applies.
 
-use std::sync::Arc;
-use std::{io::ErrorKind, path::PathBuf, time::Duration};
+use std::{io::ErrorKind, path::PathBuf, sync::Arc, time::Duration};
 
 use blixard_node::{Failure, command::default_folder, status::Admin};
 use blixard_rpc::{Channel, Code, Status, runner::Prefer};
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::json;
-use tokio::time::timeout;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{

@@ -1,9 +1,9 @@
 //! The folder with the keys and the list of members that commands use.
 
-use std::time::Duration;
 use std::{
     env,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use blixard_rpc::runner::Prefer;
@@ -12,8 +12,7 @@ use blixard_services::cluster::{
 };
 use tokio::time::timeout;
 
-use super::install;
-use super::{files::write_members, status::Admin};
+use super::{files::write_members, install, status::Admin};
 use crate::Failure;
 
 /// Returns the folder that commands use if the user names none: `BLIXARD_CLUSTER`, the current folder if it lists members, or the folder of

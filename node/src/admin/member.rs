@@ -16,13 +16,14 @@ use super::{files, status::Admin};
 use crate::{
     Failure,
     cluster::{
+        peers::member_info,
         token::Token,
         tokens::{Tokens as _, TokensClient, id_of},
     },
+    control::Control as _,
     program::program,
     quoted::quoted,
 };
-use crate::{cluster::peers::member_info, control::Control as _};
 
 /// Returns the members and the clients that have joined, as a table or as JSON.
 ///

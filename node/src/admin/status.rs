@@ -18,10 +18,10 @@ use blixard_services::{
 };
 use tokio::{sync::OnceCell, task::JoinSet, time::Instant};
 
-use crate::monitor::carried::FOLLOWING_AGENT;
 use crate::{
     Failure,
     layout::Layout,
+    monitor::carried::FOLLOWING_AGENT,
     relays::Relays,
     replica::api::{Node, NodeClient},
 };

@@ -8,11 +8,10 @@ use std::{
 use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, restore};
 use blixard_services::data_folder::DataFolder;
 
-use crate::archive::RESTORED;
 use crate::{
     Failure,
     admin::recover::alive,
-    archive::{self, Omissions},
+    archive::{self, Omissions, RESTORED},
     config::NodeConfig,
     durable,
     replica::Kv,

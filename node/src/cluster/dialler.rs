@@ -3,10 +3,9 @@
 use std::{fmt, time::Duration};
 
 use blixard_raft_transport::{Network, Transport, TransportConfig};
-use blixard_rpc::runner::{self, DualConfig, Migration, MigrationStrategy};
 use blixard_rpc::{
     Channel, NetworkConfig, Pool, Result, Status,
-    runner::DualChannel,
+    runner::{self, DualChannel, DualConfig, Migration, MigrationStrategy},
     transport::{
         grpc::{ClientTls, GrpcConnector},
         iroh::{Endpoint, IrohConnector},

@@ -1,14 +1,13 @@
 //! [`Directory`]: the current members of the cluster, and channels to them.
 
-use std::time::Duration;
 use std::{
     collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
-use blixard_rpc::Code;
-use blixard_rpc::{Channel, Result, Status};
+use blixard_rpc::{Channel, Code, Result, Status};
 use blixard_services::node::{NodeHealth as _, NodeHealthClient};
 
 use super::dialler::Dialler;

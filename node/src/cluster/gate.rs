@@ -1,21 +1,20 @@
 //! [`Gate`]: the layer that checks calls against the roles in the access file and those that the cluster has assigned. It lets the holders
 //! of join tokens call `Join`, and nothing else.
 
-use std::sync::MutexGuard;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     fs,
     path::Path,
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
 };
 
-use blixard_rpc::status::OneLine;
 use blixard_rpc::{
     Dispatch, Layer, Peer, Result, Status,
     call::{KeyId, Request, Response, Standing},
     codec::Codec,
     method::{MethodDescriptor, ServiceDescriptor},
+    status::OneLine,
 };
 use blixard_services::auth::{Access, Guarded, Peers, Policy, Role};
 use serde::Deserialize;

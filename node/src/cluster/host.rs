@@ -18,8 +18,8 @@ use blixard_rpc::{
     method::{MethodDescriptor, ServiceDescriptor},
     status::OneLine,
 };
-use blixard_services::auth::Role;
 use blixard_services::{
+    auth::Role,
     cluster::{
         AddResponse, BackUpResponse, BackupContent, ClusterAdmin, ClusterAdminClient,
         ClusterAdminServer, CreateTokenResponse, ForwardResponse, JoinResponse, ListResponse,

@@ -12,8 +12,10 @@ use clap::{
     value_parser,
 };
 
-use crate::admin::hosts;
-use crate::{Failure, admin::member};
+use crate::{
+    Failure,
+    admin::{hosts, member},
+};
 
 /// Lists and changes the members of a cluster
 #[derive(Args, Debug)]

@@ -6,10 +6,9 @@ use std::{
 };
 
 use blixard_raft_transport::{Member, openraft::MemberInfo};
-use blixard_rpc::runner::ServerConfig;
 use blixard_rpc::{
     Result,
-    runner::{self, MigrationStrategy, Mode, RunnerConfig, Transport},
+    runner::{self, MigrationStrategy, Mode, RunnerConfig, ServerConfig, Transport},
     transport::{
         grpc::GrpcPeer,
         iroh::{EndpointAddr, EndpointId, IrohPeer},

@@ -49,7 +49,7 @@ pub trait Control {
     ) -> Result<Streaming<Placed>>;
 
     /// For nodes and the leader: reserves the name of a machine that the caller is about to create.
-    #[rpc(idempotent, deadline = "5s")]
+    #[rpc(idempotent, deadline = "30s")]
     async fn claim(&self, cx: &Context, #[tag(1)] machine: Placed) -> Result<()>;
 
     /// For nodes and the leader: records changes of the caller's machines.

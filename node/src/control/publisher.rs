@@ -45,20 +45,32 @@ impl Publisher {
         let attempt = || async {
             match self.leader()? {
                 id if id == self.shared.id => registry::claim(&self.shared, machine.clone()).await,
-                id => self.shared.client(id)?.claim(&cx, machine.clone()).await,
+                id => {
+                    let leader = self.shared.client(id)?;
+                    self.shared
+                        .replica
+                        .while_led_by(id, leader.claim(&cx, machine.clone()))
+                        .await?
+                }
             }
         };
         loop {
-            self.claims()
-                .insert(machine.vm.name.clone(), Instant::now() + CLAIM_TIME);
-            let status = match attempt().await {
+            // The reservation outlasts the attempt, and then the creation.
+            let reserve = |time| {
+                self.claims()
+                    .insert(machine.vm.name.clone(), Instant::now() + time)
+            };
+            reserve(4 * CLAIM_TIME);
+            let attempted = attempt().await;
+            reserve(CLAIM_TIME);
+            let status = match attempted {
                 Err(status) if !needs_upgrade(&status) => status,
                 _ => return Ok(()),
             };
             let patience = match status.code() {
                 // The holder may have deleted its machine a moment ago.
                 Code::AlreadyExists => RETRY,
-                Code::Unavailable | Code::DeadlineExceeded => 3 * self.shared.replica.patience(),
+                Code::Unavailable | Code::DeadlineExceeded => 5 * self.shared.replica.patience(),
                 _ => Duration::ZERO,
             };
             if began.elapsed() >= patience {

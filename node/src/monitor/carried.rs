@@ -2,22 +2,14 @@
 //! more.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
-use std::{
-    collections::HashMap,
-    sync::MutexGuard,
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use blixard_rpc::{
-    Code,
-    call::{HttpCaller, KeyId},
-};
-use blixard_rpc::{
-    Dispatch, Layer, Peer, Result,
-    call::{Request, Response},
+    Code, Dispatch, Layer, Peer, Result,
+    call::{HttpCaller, KeyId, Request, Response},
     codec::Codec,
     method::{MethodDescriptor, ServiceDescriptor},
     observe::Family,

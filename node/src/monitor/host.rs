@@ -14,8 +14,7 @@ use rustix::{
 };
 use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 
-use crate::certificates::Holder;
-use crate::program::VERSION;
+use crate::{certificates::Holder, program::VERSION};
 
 pub(crate) struct Host {
     /// The data folder. The lock lets only one thread wait for a disk that does not respond.

@@ -1,10 +1,10 @@
 //! The content of the status page.
 
-use blixard_services::vm::Vm;
 use blixard_services::{
     image::ImageState,
     node::ServingState,
     status::{MemberRole, Reachability},
+    vm::Vm,
 };
 use serde_json::{Value, json};
 

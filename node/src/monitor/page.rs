@@ -2,8 +2,7 @@
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
-use blixard_rpc::dispatch::BoxFuture;
-use blixard_rpc::observe::Metrics;
+use blixard_rpc::{dispatch::BoxFuture, observe::Metrics};
 use http_body_util::Full;
 use hyper::{
     Request, Response, StatusCode,
@@ -15,12 +14,11 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 
-use super::overview::Others;
 use super::{
     events::Events,
     host::Host,
     metrics::Sources,
-    overview::{ASSETS, overview},
+    overview::{ASSETS, Others, overview},
 };
 use crate::config::PageSettings;
 

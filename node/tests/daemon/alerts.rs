@@ -13,12 +13,12 @@ use blixard_harness::{
     folder::Folder,
     tools::{find, installed},
 };
-use blixard_node::replica::api::{Node as _, NodeClient};
 use blixard_node::{
     authority::{Authority, KEY_FILE},
     certificates,
     init::init,
     member,
+    replica::api::{Node as _, NodeClient},
     status::Admin,
 };
 use blixard_rpc::Code;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use blixard_services::vm::{Change, MigrationMode, VmState, Vms as _};
 use clap::{Args, Subcommand};
 
-use super::lost::{self, Recreate};
 use super::{
     console,
     create::Create,
     edit::Edit,
+    lost::{self, Recreate},
     machine::{Goal, Name},
     snapshot::Snapshot,
     view,

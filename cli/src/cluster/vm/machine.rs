@@ -8,13 +8,12 @@ use blixard_services::vm::{
 use clap::Args;
 use serde_json::json;
 
-use crate::error::Exit;
 use crate::{
     cluster::{
         format::{to_json, word},
         nodes::{Answers, Nodes, of_node},
     },
-    error::{Error, Result},
+    error::{Error, Exit, Result},
     output::Output,
 };
 

@@ -7,10 +7,9 @@ use futures_util::future::try_join_all;
 
 use super::machine::{MESSAGE, Machine, print_event, reason};
 use crate::{
-    cluster::nodes::Answers,
     cluster::{
         format::{age, print_list, size, to_json, word},
-        nodes::{Nodes, of_node},
+        nodes::{Answers, Nodes, of_node},
     },
     error::{Error, Exit, Result},
     output::table,

@@ -1,14 +1,14 @@
 //! [`HostConfig`]: settings of a host.
 
-use std::fmt;
-use std::net::SocketAddr;
+use std::{fmt, net::SocketAddr};
 
-use blixard_rpc::dispatch::BoxFuture;
-use blixard_rpc::{Channel, Result};
+use blixard_rpc::{Channel, Result, dispatch::BoxFuture};
 
 use super::receive::{Fetch, Readers};
-use crate::vm::api::Vm;
-use crate::vm::{api::DiskFormat, migration::Nodes};
+use crate::vm::{
+    api::{DiskFormat, Vm},
+    migration::Nodes,
+};
 
 /// Settings of a [`VmHost`](super::VmHost).
 #[derive(Debug, Default)]

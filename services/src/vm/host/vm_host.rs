@@ -11,9 +11,8 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-use super::config::BeforeCreate;
 use super::{
-    config::HostConfig,
+    config::{BeforeCreate, HostConfig},
     lost_records,
     receive::{Fetch, Readers},
 };

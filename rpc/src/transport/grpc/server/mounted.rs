@@ -11,8 +11,9 @@ use http::{Method, StatusCode, header::ACCEPT};
 use tonic::body::Body;
 use tower::{BoxError, Service};
 
-use super::caller::of_extensions;
-use super::{connection::ConnectionContext, state::ServerState, tower::peer};
+use super::{
+    caller::of_extensions, connection::ConnectionContext, state::ServerState, tower::peer,
+};
 use crate::dispatch::BoxFuture;
 
 /// The tower service that [`GrpcServer::into_service`](super::GrpcServer::into_service) returns.

@@ -6,21 +6,20 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, copy, sink},
     time::timeout,
 };
-use tokio_rustls::rustls::{Error, server::ResolvesServerCert};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, client,
     rustls::{
-        ClientConfig, RootCertStore, ServerConfig,
+        ClientConfig, Error, RootCertStore, ServerConfig,
         pki_types::{CertificateDer, ServerName},
-        server::WebPkiClientVerifier,
+        server::{ResolvesServerCert, WebPkiClientVerifier},
         sign::SingleCertAndKey,
     },
     server,
 };
 use webpki::EndEntityCert;
 
-use super::authorities_file::AuthoritiesFile;
 use super::{
+    authorities_file::AuthoritiesFile,
     certificate_files::CertificateFiles,
     certified::{certified, provider, unusable},
     credentials::{self, invalid},

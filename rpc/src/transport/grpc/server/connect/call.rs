@@ -3,23 +3,21 @@
 use std::{error::Error as StdError, pin::pin};
 
 use bytes::Bytes;
-use http::header::VARY;
 use http::{
     HeaderValue, Method, StatusCode,
-    header::{ALLOW, CONTENT_TYPE},
+    header::{ALLOW, CONTENT_TYPE, VARY},
 };
 use http_body::Body as HttpBody;
 use http_body_util::Full;
 use tonic::body::Body as TonicBody;
 
-use super::get;
 use super::{
     format::Format,
+    get,
     request::{Messages, translate},
     response::ConnectBody,
     schema::ConnectProtocol,
 };
-use crate::transport::grpc::server::caller::Callers;
 use crate::{
     call::{Body, Expiry, Peer, Request},
     code::Code,
@@ -34,6 +32,7 @@ use crate::{
         protocol::{Inbound, headers::is_grpc},
         server::{
             call::{Head, MessageOptions, Refusal, dispatched, is_critical},
+            caller::Callers,
             web::Origins,
         },
     },
