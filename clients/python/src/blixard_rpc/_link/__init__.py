@@ -1,0 +1,1 @@
+"""Carries calls over iroh, within one event loop."""

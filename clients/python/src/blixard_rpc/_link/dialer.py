@@ -1,0 +1,138 @@
+"""Opens the connections of a channel, and tracks its connectivity."""
+
+import asyncio
+import random
+from collections.abc import Callable
+
+import iroh
+from grpc import ChannelConnectivity as State
+
+from .._monitor import Monitor
+from .._options import Settings
+from .._wire.status import Unavailable
+from . import fast_copy
+from .connection import Connection
+from .quic import ALPN, Quic, acquire, guarded
+
+_MIN_BACKOFF_SECONDS = 0.05
+_MAX_BACKOFF_SECONDS = 2.0
+
+
+class Dialer:
+    """Keeps one connection for new calls. Calls that wait for it share each attempt."""
+
+    def __init__(self, settings: Settings) -> None:
+        fast_copy.install()
+        self.state = State.IDLE
+        self.monitor = Monitor()
+        self.listeners: dict[object, Callable[[State], None]] = {}
+        self._settings = settings
+        self._endpoint = settings.endpoint
+        self._current: Connection | None = None
+        self._connections: set[Connection] = set()
+        self._attempt: asyncio.Task[str | None] | None = None
+        self._persistent = False
+        self._backoff = 0.0
+
+    async def connection(self, wait_for_ready: bool) -> Connection:
+        """Returns a connection on which the caller has a place, until it calls `leave`."""
+        while self.state is not State.SHUTDOWN:
+            if connection := self._current:
+                if await connection.enter():
+                    return connection
+            else:
+                failure = await asyncio.shield(self._dial())
+                if not (self._current or wait_for_ready):
+                    raise Unavailable(failure or "the server closed the new connection")
+        raise Unavailable("the channel is closed")
+
+    def connect(self) -> None:
+        """Dials in the background until the channel is ready."""
+        if self.state not in (State.READY, State.SHUTDOWN):
+            self._persistent = True
+            self._dial()
+
+    async def close(self) -> None:
+        self._set_state(State.SHUTDOWN)
+        if self._attempt:
+            self._attempt.cancel()
+            await asyncio.wait([self._attempt])
+        for connection in list(self._connections):
+            connection.close()
+            await asyncio.wait([connection.task])
+        try:
+            if self._endpoint and not self._settings.endpoint:
+                await guarded(self._endpoint.close())
+        finally:
+            self._endpoint = None
+
+    def _dial(self) -> asyncio.Task[str | None]:
+        if self._attempt is None:
+            self._attempt = asyncio.create_task(self._try())
+        return self._attempt
+
+    async def _try(self) -> str | None:
+        """Makes one attempt, and returns the reason if it fails."""
+        try:
+            await asyncio.sleep(self._backoff * random.uniform(0.8, 1.2))
+            self._set_state(State.CONNECTING)
+            async with asyncio.timeout(self._settings.connect_timeout):
+                self._current = await self._open()
+        except TimeoutError:
+            why = f"no answer within {self._settings.connect_timeout:g} s"
+        except Exception as error:
+            why = str(error)
+        else:
+            for older in self._connections - {self._current}:
+                older.note_newer_connection()
+            self._backoff, self._persistent = 0.0, False
+            self._set_state(State.READY)
+            return None
+        finally:
+            self._attempt = None
+        self._backoff = min(2 * self._backoff + _MIN_BACKOFF_SECONDS, _MAX_BACKOFF_SECONDS)
+        self._set_state(State.TRANSIENT_FAILURE)
+        if self._persistent:
+            self.connect()
+        return f"cannot connect to {self._settings.address.id().fmt_short()}: {why}"
+
+    async def _open(self) -> Connection:
+        if self._endpoint is None:
+            self._endpoint = await acquire(iroh.Endpoint.bind(_endpoint_options(self._settings)))
+        quic = Quic(await acquire(self._endpoint.connect(self._settings.address, ALPN)))
+        connection = Connection(quic, self._settings.ping_timeout, self._on_retired)
+        self._connections.add(connection)
+        connection.task.add_done_callback(lambda _: self._connections.discard(connection))
+        try:
+            await connection.ready()
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def _on_retired(self) -> None:
+        if (connection := self._current) and connection.retired:
+            self._current = None
+            self._set_state(State.IDLE)
+            if connection.calls and connection.is_suspected():
+                # A new handshake reveals a restart to the calls that wait.
+                self.connect()
+
+    def _set_state(self, state: State) -> None:
+        if self.state not in (state, State.SHUTDOWN):
+            self.state = state
+            self.monitor.notify()
+            for listener in self.listeners.values():
+                listener(state)
+
+
+def _endpoint_options(settings: Settings) -> iroh.EndpointOptions:
+    """Selects the public services of n0 only for a target without addresses and relays."""
+    key = settings.key.to_bytes() if settings.key else None
+    if relay := settings.address.relay_url():
+        relays = iroh.RelayMode.custom_from_urls([relay])
+    elif settings.address.direct_addresses():
+        relays = iroh.RelayMode.disabled()
+    else:
+        return iroh.EndpointOptions(preset=iroh.preset_n0(), secret_key=key)
+    return iroh.EndpointOptions(preset=iroh.preset_minimal(), secret_key=key, relay_mode=relays)

@@ -1,0 +1,1 @@
+"""The wire format of PROTOCOL.md, without I/O."""

@@ -1,0 +1,53 @@
+"""The outcome of a call."""
+
+from typing import NamedTuple
+
+from grpc import StatusCode
+
+
+class Entry(NamedTuple):
+    """An entry of metadata. The value is `bytes` if the key ends in `-bin`."""
+
+    key: str
+    value: str | bytes
+
+
+class Status(NamedTuple):
+    """The code, message and trailing metadata with which a call has ended."""
+
+    code: StatusCode
+    message: str = ""
+    trailers: tuple[Entry, ...] = ()
+    not_accepted: bool = False
+
+
+class StatusError(Exception):
+    """Ends a call. The channels convert it to a `grpc.RpcError`."""
+
+    def __init__(self, code: StatusCode, message: str, *, not_accepted: bool = False) -> None:
+        super().__init__(message)
+        self.status = Status(code, message, (), not_accepted)
+
+
+class Unavailable(StatusError):
+    """A stream or a connection has failed."""
+
+    def __init__(self, message: str, *, not_accepted: bool = False) -> None:
+        super().__init__(StatusCode.UNAVAILABLE, message, not_accepted=not_accepted)
+
+
+class Malformed(StatusError):
+    """The server has violated the protocol."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(StatusCode.INTERNAL, f"the server sent {what}")
+
+
+class TooLarge(StatusError):
+    """A size exceeds the limit that `option` raises."""
+
+    def __init__(self, what: str, size: int, limit: int, option: str | None = None) -> None:
+        message = f"{what} is {size}, above the limit of {limit}"
+        if option:
+            message += f"; raise {option} on both sides"
+        super().__init__(StatusCode.RESOURCE_EXHAUSTED, message)
