@@ -60,6 +60,16 @@ protos:
 tools:
     bash .ci/tools
 
+# Checks the Python client, and tests its wheel against Rust servers. `just python -k deadline` selects tests.
+python *ARGS:
+    cargo build --workspace --locked --bin blixard --example quickstart
+    bash .ci/python {{ARGS}}
+
+# Compares the Python client with a raw echo on iroh, and with grpcio over TLS. `just bench-python --rounds 9`.
+bench-python *ARGS:
+    cargo build --release --locked -p peers --bin peers
+    BLIXARD_PROGRAMS=$PWD/target/release bash .ci/python bench {{ARGS}}
+
 # Runs a short selection of `just peers all`. `just bench --quick`, `just bench --only unary-256`, `just bench --json out.json`.
 bench *ARGS:
     cargo run --release -p peers -- all --only unary-64,items,upload {{ARGS}}
