@@ -63,6 +63,7 @@ tools:
 # Checks the Python client, and tests its wheel against Rust servers. `just python -k deadline` selects tests.
 python *ARGS:
     cargo build --workspace --locked --bin blixard --example quickstart
+    bash .ci/relay
     bash .ci/python {{ARGS}}
 
 # Compares the Python client with a raw echo on iroh, and with grpcio over TLS. `just bench-python --rounds 9`.

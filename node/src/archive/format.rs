@@ -353,6 +353,7 @@ const MAX_END_BYTES: u64 = 1 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::{fs, path::PathBuf};
 
     struct Folder(PathBuf);
 
