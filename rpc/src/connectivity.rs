@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr};
 
-use tokio::time::Instant;
+use crate::platform::Instant;
 
 /// State of a channel. See [`Channel::state`](crate::Channel::state).
 ///

@@ -14,13 +14,16 @@ use std::{
 
 use futures_util::stream;
 
-use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Deliveries, Peer, Request, Response, Standing},
     connectivity::ChannelState,
     events::Events,
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
+};
+use crate::{
+    platform::{Instant, sleep},
+    size_limits::SizeLimits,
 };
 
 /// Carries calls: the central trait of this crate.
@@ -204,7 +207,7 @@ pub trait Connect: Send + Sync + 'static {
 /// another connection until this time, as they would wait on a TCP connection.
 #[derive(Debug)]
 pub(crate) struct Silent {
-    pub(crate) until: tokio::time::Instant,
+    pub(crate) until: Instant,
 }
 
 impl fmt::Display for Silent {
@@ -305,7 +308,7 @@ impl Channel {
                     if last.as_ref() != Some(&state) {
                         return Some((state.clone(), (current, Some(state))));
                     }
-                    tokio::time::sleep(STATE_INTERVAL).await;
+                    sleep(STATE_INTERVAL).await;
                 }
                 None
             },

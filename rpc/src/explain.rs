@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::platform::print_warning;
+
 /// Describes a peer that has not answered in time.
 pub(crate) fn no_answer(limit: Duration) -> String {
     let unit = if limit == Duration::from_secs(1) {
@@ -35,11 +37,9 @@ pub(crate) fn not_bound(address: std::net::SocketAddr, error: &std::io::Error) -
 
 /// Warns of a setting or a fault that the operator should correct. Programs without a log also show the warning.
 pub(crate) fn warn(reason: &str) {
-    use std::io::Write as _;
-
     if tracing::enabled!(tracing::Level::WARN) {
         tracing::warn!("{reason}");
     } else {
-        let _ = writeln!(std::io::stderr(), "warning: {reason}");
+        print_warning(reason);
     }
 }

@@ -15,6 +15,7 @@
 //! | 11. [testing] | tests without a network, and mocks |
 //! | 12. [upgrading] | changes of a service while old peers are running |
 //! | 13. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
+//! | 14. [browsers] | generated clients in a web page, with WebAssembly |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 
@@ -56,3 +57,6 @@ pub mod upgrading {}
 
 #[doc = include_str!("../docs/guide/migrating.md")]
 pub mod migrating {}
+
+#[doc = include_str!("../docs/guide/browsers.md")]
+pub mod browsers {}

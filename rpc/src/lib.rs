@@ -82,10 +82,11 @@
 //! | `json` | `Json<T>`, which sends any serde type |
 //! | `opentelemetry`, `opentelemetry-0-32`, `opentelemetry-0-33` | [distributed traces](middleware::Trace#opentelemetry), for the versions 0.31, 0.32 and 0.33 |
 //! | `testing`, `transcode` | the modules with these names |
+//! | `testing-browser` | the part of `testing` that needs no threads |
 //!
 //! # Platforms
 //!
-//! The tests run on Linux (x86-64). The crate passes `cargo check` for Windows. macOS should work, but was not tested.
+//! The tests run on Linux (x86-64), and in Chromium for [browsers](guide::browsers). The README lists the checks for other platforms.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Lints ignore the macros of `codegen` in all crates but this one. The macros cannot allow lints, because users may forbid them.
@@ -131,7 +132,7 @@ pub mod runner;
 pub mod server;
 pub mod setup;
 pub mod status;
-#[cfg(feature = "testing")]
+#[cfg(feature = "testing-browser")]
 pub mod testing;
 #[cfg(feature = "transcode")]
 pub mod transcode;
@@ -147,6 +148,7 @@ mod explain;
 mod key_file;
 mod padded;
 mod places;
+mod platform;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod proxy;
 #[cfg_attr(

@@ -1,12 +1,11 @@
 //! Random numbers for jitter, identifiers and tests. They must not be used for secrets.
 
-use std::{
-    cell::Cell,
-    hash::{BuildHasher, RandomState},
-};
+use std::cell::Cell;
+
+use crate::platform::random_seed;
 
 thread_local! {
-    static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0_u8));
+    static STATE: Cell<u64> = Cell::new(random_seed());
 }
 
 /// Returns the next number of this thread's generator, which has a random seed.

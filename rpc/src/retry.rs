@@ -7,9 +7,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::Instant;
-
-use crate::status::Status;
+use crate::{platform::Instant, status::Status};
 
 /// Trailing metadata key of the delay before a retry, in milliseconds.
 const PUSHBACK: &str = "grpc-retry-pushback-ms";

@@ -12,12 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{sync::Notify, time::Instant};
+use tokio::sync::Notify;
 
 use super::{Compression, Extensions, Method, Peer, Request, Shutdown};
 use crate::{
     metadata::{InvalidMetadata, Metadata},
     method::Priority,
+    platform::Instant,
 };
 
 /// Context of a call: the peer, the deadline, the metadata of the request, and whether the caller still waits. The context also collects

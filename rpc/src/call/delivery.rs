@@ -18,11 +18,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{runtime::Handle, sync::Notify};
+use tokio::sync::Notify;
 
 use super::{Body, Executions, Expiry, Peer, Request, Response, Side};
 use crate::{
     observe,
+    platform::Handle,
     status::{Result, Status},
 };
 

@@ -8,11 +8,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::{Batch, Body, BodyStream, Context, Method};
 use crate::{
     metadata::Metadata,
+    platform::{Instant, Sleep, sleep_until},
     status::{Result, Status},
 };
 

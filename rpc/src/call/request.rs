@@ -2,10 +2,7 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use tokio::time::Instant;
-
 use super::{Body, Compression, Executions, Extensions, Peer, Recall, Wait};
-use crate::method::Shape;
 use crate::size_limits::SizeLimits;
 use crate::{
     codec::Codec,
@@ -13,6 +10,7 @@ use crate::{
     method::{MethodDescriptor, Priority},
     status::OneLine,
 };
+use crate::{method::Shape, platform::Instant};
 
 /// Method that a call is for.
 #[derive(Clone)]

@@ -13,10 +13,9 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{sleep, sleep_until};
-
 use super::{Request, Response, Wait, kept::Kept, unless_recalled};
 use crate::{
+    platform::{sleep, sleep_until},
     retry::{Pushback, is_in_time},
     status::{Result, Status},
 };

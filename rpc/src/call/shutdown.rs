@@ -2,7 +2,9 @@
 
 use std::future::pending;
 
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
+
+use crate::platform::Instant;
 
 /// Default time in which calls in flight can complete when their server shuts down.
 pub(crate) const GRACE: std::time::Duration = std::time::Duration::from_secs(5);

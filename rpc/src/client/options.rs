@@ -8,9 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
-use crate::size_limits::SizeLimits;
 use crate::{
     call::{Compression, Context, Response, Wait, check_metadata},
     metadata::{InvalidMetadata, Metadata},
@@ -18,6 +16,7 @@ use crate::{
     observe::names::{TRACEPARENT, TRACESTATE},
     status::{Result, Status},
 };
+use crate::{platform::Instant, size_limits::SizeLimits};
 
 /// Settings of calls, applied with `client.with(CallOptions::new().deadline(..))`.
 ///

@@ -7,12 +7,13 @@ use std::{
     task::{Context as TaskContext, Poll, ready},
 };
 
-use tokio::{runtime::Handle, task::JoinHandle};
+use tokio::task::JoinHandle;
 
 use super::{options::ResponseMetadata, outgoing::Progress};
 use crate::{
     call::{Request, Response},
     dispatch::{BoxFuture, Dispatch},
+    platform::Handle,
     status::{Result, Status},
 };
 

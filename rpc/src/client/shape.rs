@@ -11,7 +11,6 @@ use super::{
     outgoing::{Progress, Requests},
     pending::PendingCall,
 };
-use crate::size_limits::SizeLimits;
 use crate::{
     call::{
         Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
@@ -24,6 +23,7 @@ use crate::{
     observe,
     status::{Result, Status},
 };
+use crate::{platform::Instant, size_limits::SizeLimits};
 
 impl<C: Dispatch> Client<C> {
     /// Makes a call with one request and one response.
@@ -372,7 +372,7 @@ struct Outgoing<'a> {
     options: Option<&'a CallOptions>,
     limit_bytes: usize,
     sizes: SizeLimits,
-    deadline: Option<tokio::time::Instant>,
+    deadline: Option<Instant>,
     expiry: Expiry,
 }
 

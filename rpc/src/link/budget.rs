@@ -16,20 +16,20 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::{sleep, timeout},
-};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{
     accounts::Accounts,
     limits::{MAX_INBOUND_BYTES, MAX_OUTBOUND_BYTES},
 };
-use crate::wire::limits::MAX_PAYLOAD_BYTES;
 use crate::{
     observe::LogLimiter,
     quota::{Account, Charge, Exceeded},
     status::Status,
+};
+use crate::{
+    platform::{sleep, timeout},
+    wire::limits::MAX_PAYLOAD_BYTES,
 };
 
 /// Time without progress after which a large message gives its share of [`MAX_OUTBOUND_BYTES`] back.

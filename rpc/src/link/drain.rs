@@ -1,7 +1,9 @@
 //! The signal by which a server tells all its connections to shut down.
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
+
+use crate::platform::Instant;
 
 /// Signal to shut down: `None` while the server runs, then the time until which calls in flight may continue.
 pub type Drain = watch::Receiver<Option<Instant>>;

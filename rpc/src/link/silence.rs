@@ -6,9 +6,8 @@
 
 use std::{pin::pin, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout};
-
 use super::io::Link;
+use crate::platform::{Instant, sleep, timeout};
 
 /// Default time after which the connection to a silent peer is closed. After an outage of 30 seconds,
 /// iroh's back-off can delay the next connection to a relay by as long again.

@@ -2,12 +2,11 @@
 
 use std::{pin::pin, time::Duration};
 
-use tokio::time::Instant;
-
 use super::layer::as_inner;
 use crate::{
     call::{Expiry, Request, Response, Side},
     dispatch::{Dispatch, Layer},
+    platform::Instant,
     status::Result,
 };
 

@@ -8,8 +8,6 @@ use std::{
     },
 };
 
-use tokio::time::Instant;
-
 use super::{
     layer::as_inner,
     observer::{Observer, observe},
@@ -19,6 +17,7 @@ use crate::{
     code::Code,
     dispatch::{Dispatch, Layer},
     places::{Place, Places},
+    platform::Instant,
     status::{Result, Status},
 };
 

@@ -2,8 +2,6 @@
 
 use std::{pin::pin, sync::Arc};
 
-use tokio::time::Instant;
-
 use super::{
     layer::as_inner,
     observer::{Observer, count, observe},
@@ -13,6 +11,7 @@ use crate::{
     code::Code,
     dispatch::{Dispatch, Layer},
     observe::{MethodMetrics, Metrics, Side},
+    platform::Instant,
     status::Result,
 };
 

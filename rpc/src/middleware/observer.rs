@@ -7,12 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use crate::{
     call::{Batch, Body, BodyStream, Response},
     code::Code,
     metadata::Metadata,
+    platform::Instant,
     status::Result,
 };
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::Instant;
+use crate::platform::Instant;
 
 /// Permits at most `LINES` log lines in `SECONDS` seconds, and counts the suppressed lines.
 ///

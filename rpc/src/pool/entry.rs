@@ -11,11 +11,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use tokio::{
-    sync::Notify,
-    task::AbortHandle,
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use tokio::{sync::Notify, task::AbortHandle};
 
 use super::{
     config::PoolConfig,
@@ -26,6 +22,7 @@ use crate::{
     connectivity::ChannelState,
     dispatch::{Connect, Dispatch as _},
     explain::no_answer,
+    platform::{Instant, sleep, sleep_until, spawn, timeout},
     random::random_u64,
     status::{Result, Status},
 };
@@ -241,13 +238,13 @@ impl<C: Connect> Entry<C> {
         );
         let task = if self.connect.stays_connected() {
             let entry = Arc::downgrade(self);
-            tokio::spawn(
+            spawn(
                 watched
                     .then(move |lasted| redial(entry, attempt, lasted, restart_time))
                     .map(drop),
             )
         } else {
-            tokio::spawn(watched.map(drop))
+            spawn(watched.map(drop))
         };
         let mut state = self.lock();
         if attempt == state.slot.attempt() {

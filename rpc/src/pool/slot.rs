@@ -3,12 +3,11 @@
 
 use std::{error::Error as _, mem, time::Duration};
 
-use tokio::time::Instant;
-
 use super::config::PoolConfig;
 use crate::{
     connectivity::{ChannelState, NetworkPath},
     dispatch::Silent,
+    platform::Instant,
     status::Status,
 };
 

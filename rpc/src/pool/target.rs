@@ -7,14 +7,11 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, timeout};
-
 use super::{
     config::PoolConfig,
     entry::{Answer, Entry, Events, Lease},
     slot::after,
 };
-use crate::observe::LogLimiter;
 use crate::{
     call::{Codec, Deliveries, Expiry, Method, Recall, Side, Wait, unless_recalled},
     code::Code,
@@ -24,6 +21,10 @@ use crate::{
     random::random_u64,
     retry::Throttle,
     status::{Result, Status},
+};
+use crate::{
+    observe::LogLimiter,
+    platform::{Instant, spawn, timeout},
 };
 
 /// Interval at which a name is looked up again while there are calls.
@@ -380,7 +381,7 @@ impl<C: Connect> Target<C> {
         if (is_due || !all_open) && chosen.is_some() && now >= addresses.next_maintenance {
             addresses.next_maintenance = now + MAINTENANCE_INTERVAL;
             let this = Arc::clone(self);
-            tokio::spawn(async move { this.maintain() });
+            spawn(async move { this.maintain() });
         }
         drop(addresses);
         chosen?.try_acquire()
@@ -505,7 +506,7 @@ impl<C: Connect> Target<C> {
         let fail_on_drop = FailOnDrop(Arc::downgrade(self));
         let (connect, peer) = (Arc::clone(&self.connect), self.peer.clone());
         let limit = self.config.connect_timeout;
-        tokio::spawn(async move {
+        spawn(async move {
             let found = match connect.resolve(&peer) {
                 Some(found) => timeout(limit, found).await.unwrap_or_else(|_| {
                     Err(Status::unavailable(format!(

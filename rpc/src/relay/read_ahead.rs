@@ -12,10 +12,11 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, timeout_at};
-
 use super::stream::Forwarded;
-use crate::call::{Body, Method};
+use crate::{
+    call::{Body, Method},
+    platform::{Instant, timeout_at},
+};
 
 /// Reads the beginning of the bodies in one direction.
 ///

@@ -10,10 +10,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use super::subscription::Subscription;
-use crate::size_limits::SizeLimits;
 use crate::{
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
@@ -25,6 +23,7 @@ use crate::{
     proto::Unfolded,
     status::{Result, Status},
 };
+use crate::{platform::Instant, size_limits::SizeLimits};
 
 /// An incoming call to a method of the service. `A` is the type of its result, which is always [`Response`].
 #[derive(Debug)]

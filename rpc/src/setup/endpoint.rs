@@ -8,14 +8,13 @@ use std::{
     time::Duration,
 };
 
-use iroh::{
-    Endpoint, EndpointId, SecretKey, address_lookup::AddressLookupBuilder, endpoint::BindOpts,
-};
+use iroh::{Endpoint, EndpointId, SecretKey, address_lookup::AddressLookupBuilder};
 
 use super::key::load_or_create_key;
 use crate::{
+    platform::{IS_BROWSER, sleep, with_sockets},
     status::{Result, Status},
-    transport::iroh::{EndpointHandle, NetworkConfig, explain_bind},
+    transport::iroh::{EndpointHandle, NetworkConfig, Reach, explain_bind},
 };
 
 /// Source of the secret key.
@@ -108,17 +107,19 @@ pub(super) async fn bind(
     network: &NetworkConfig,
     sockets: Sockets,
 ) -> Result<EndpointHandle> {
-    let builder = network.endpoint().secret_key(key).clear_ip_transports();
-    let (builder, address) = match sockets {
-        Sockets::Address(address) => (Ok(builder), address),
-        Sockets::Port(port) => {
-            let optional = BindOpts::default().set_is_required(false);
-            let builder = builder.bind_addr_with_opts((Ipv6Addr::UNSPECIFIED, port), optional);
-            (builder, (Ipv4Addr::UNSPECIFIED, port).into())
-        }
+    if IS_BROWSER && network.relays().is_empty() && network.reach != Some(Reach::Internet) {
+        return Err(Status::invalid_argument(
+            "a browser needs a relay; start the server with a `reach` that has relays, and use its new ticket",
+        ));
+    }
+    let (address, optional) = match sockets {
+        Sockets::Address(address) => (address, None),
+        Sockets::Port(port) => (
+            (Ipv4Addr::UNSPECIFIED, port).into(),
+            Some((Ipv6Addr::UNSPECIFIED, port).into()),
+        ),
     };
-    let builder = builder.and_then(|builder| builder.bind_addr(address));
-    let builder = builder
+    let builder = with_sockets(network.endpoint().secret_key(key), address, optional)
         .map_err(|error| Status::invalid_argument(format!("cannot open {address}: {error}")))?;
     let endpoint = builder.bind().await.map_err(|error| {
         let why = explain_bind(&error, Some(address));
@@ -138,7 +139,7 @@ pub(super) async fn bind_when_free(
         if let Ok(endpoint) = bind(key.clone(), network, sockets).await {
             return Ok(endpoint);
         }
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        sleep(Duration::from_millis(pause_ms)).await;
     }
     bind(key.clone(), network, sockets).await
 }

@@ -13,8 +13,6 @@ mod over_iroh;
 mod serve;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod serving;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-mod signal;
 
 pub use client::{ConnectClient, Connecting, Group, connect};
 #[cfg(feature = "iroh")]
@@ -23,8 +21,8 @@ pub use key::load_or_create_key;
 pub use serve::{Serve, serve};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use serving::Serving;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-pub use signal::Signals;
 
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub use crate::platform::Signals;
 #[cfg(feature = "iroh")]
 pub use crate::transport::iroh::{RELAY_TIMEOUT, Reach};

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     call::Request,
     middleware::{Next, from_fn},
+    platform::bound_sockets,
     pool::{Pool, PoolConfig},
     server::Router,
     status::{Result, Status},
@@ -65,7 +66,7 @@ impl OverIroh {
         let server = (self.server)(gated).spawn_with(Endpoint::clone(&endpoint), known.clone());
         // Clients with a direct path can call in the meantime.
         network.join_relays(&endpoint).await;
-        tracing::info!(udp = ?endpoint.bound_sockets(), "serving iroh");
+        tracing::info!(udp = ?bound_sockets(&endpoint), "serving iroh");
         let router = router
             .clone()
             .with_shutdown(server.server().shutdown_signal());

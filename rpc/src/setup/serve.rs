@@ -10,10 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "grpc")]
 use super::address::resolve;
+use super::serving::Serving;
 #[cfg(feature = "iroh")]
 use super::{endpoint::Identity, over_iroh::OverIroh};
-use super::{serving::Serving, signal::Signals};
-use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{self, GrpcServer};
 #[cfg(feature = "iroh")]
@@ -26,6 +25,10 @@ use crate::{
     runner::{Gates, Migration, Mode, Transport},
     server::Router,
     status::{Result, Status},
+};
+use crate::{
+    platform::{Signals, spawn},
+    size_limits::SizeLimits,
 };
 
 /// Serves a generated server or a [`Router`] over iroh, over gRPC, or over both.
@@ -201,7 +204,7 @@ impl Serve {
         let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
         #[cfg(feature = "iroh")]
         let endpoint = local.as_ref().map(|it| it.endpoint.clone());
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             stopped.await;
             tracing::info!(?grace, "shutting down; waiting for calls in flight");
             let over_grpc = async {

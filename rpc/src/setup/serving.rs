@@ -9,14 +9,12 @@ use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "iroh")]
 use super::client::LocalServer;
-use super::{
-    client::{Connecting, Group, connect},
-    signal::Signals,
-};
+use super::client::{Connecting, Group, connect};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{Endpoint, EndpointId, IrohPeer};
 use crate::{
     peers::ConnectedPeers,
+    platform::Signals,
     runner::{Gates, MigrationStrategy},
     status::{Result, Status},
 };

@@ -14,7 +14,6 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::size_limits::SizeLimits;
 use crate::{
     call::{Body, BodyStream, Codec, Request, Response},
     connectivity::ChannelState,
@@ -24,6 +23,7 @@ use crate::{
     random::SplitMix64,
     status::{Result, Status},
 };
+use crate::{platform::sleep, size_limits::SizeLimits};
 
 /// A [`Layer`] that injects faults into calls, for tests of software that uses this crate. It works with every transport and router.
 ///
@@ -206,7 +206,7 @@ impl<D: Dispatch> Dispatch for Faulty<D> {
         let counters = &self.faults.counters;
         let faults = self.faults.next();
         if let Some(delay) = faults.delay {
-            tokio::time::sleep(delay).await;
+            sleep(delay).await;
         }
         if faults.refused {
             Faults::count(&counters.refused);

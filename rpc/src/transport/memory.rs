@@ -12,10 +12,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use super::oneway::OnewayCalls;
-use crate::call::check_metadata;
+use crate::{call::check_metadata, platform::Instant};
 use crate::{
     call::{Body, BodyStream, Codec, Extensions, Peer, Request, Response},
     connectivity::{ChannelState, NetworkPath},

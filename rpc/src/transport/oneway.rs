@@ -9,14 +9,13 @@ use std::{
 };
 
 use tokio::{
-    runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore},
     task::yield_now,
-    time::timeout,
 };
 
 use crate::{
     call::{Delivery, Request, Response},
+    platform::{Handle, timeout},
     status::{Result, Status},
 };
 

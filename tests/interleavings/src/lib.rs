@@ -32,6 +32,11 @@ use shuttle::{
 };
 use stand_ins::{call, dispatch, link, method, status, transport, wire};
 
+/// The clock of the product on an operating system.
+mod platform {
+    pub(crate) use tokio::time::Instant;
+}
+
 /// The standard library, with the synchronization of shuttle.
 mod scheduled {
     pub(crate) use std::{collections, fmt, future, mem, ops, pin, task, time};

@@ -9,12 +9,13 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
-use tokio::{task::coop::poll_proceed, time::Instant};
+use tokio::task::coop::poll_proceed;
 
 use super::{Batch, Coding, Streaming, decoded::ITEMS_PER_UNIT, encode::SMALL_BYTES};
 use crate::{
     call::error::CallError,
     codec::Codec,
+    platform::Instant,
     status::{Result, Status},
     wire::limits::{BATCH_BYTES, MAX_LENGTH_PREFIX_BYTES},
 };

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures_util::stream;
-use tokio::time::{Instant, sleep};
 
 use super::Streaming;
 use crate::{
     backoff::Backoff,
     call::CallError,
     code::Code,
+    platform::{Instant, sleep},
     status::{Result, Status},
 };
 

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     codec::Codec,
     metadata::Metadata,
+    platform::spawn,
     status::{Result, Status},
 };
 
@@ -110,7 +111,7 @@ impl<T: Send + 'static, E: From<Status> + Send + 'static> Streaming<T, E> {
     {
         let (sender, stream) = Self::strict_channel(capacity);
         let producer = producer(sender.lend());
-        tokio::spawn(async move {
+        spawn(async move {
             let result = tokio::select! {
                 result = producer => result,
                 () = sender.closed() => return,

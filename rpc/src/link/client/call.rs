@@ -11,7 +11,6 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::TryFutureExt as _;
-use tokio::time::Instant;
 
 use super::{
     calls::Answer,
@@ -33,6 +32,7 @@ use crate::{
         stream::{FrameReader, Side, put_frame, wire_status},
     },
     method::{ServiceDescriptor, Shape},
+    platform::Instant,
     status::{Result, Status},
     wire::{self, FrameType, RequestId, ResponseHead, WireError, limits::MAX_HEAD_BYTES},
 };

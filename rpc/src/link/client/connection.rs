@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 use super::{
     duplex::Duplex,
@@ -25,6 +25,7 @@ use crate::{
         services::Services,
     },
     method::Priority,
+    platform::{Instant, spawn},
     status::{Result, Status},
     wire::Hello,
 };
@@ -142,7 +143,7 @@ impl<L: Link> Connection<L> {
         let lanes = Arc::new(Lanes::new(Arc::clone(&state)));
         // The first lane carries the hello, so it is opened before the first call.
         lanes.open(Priority::Normal);
-        tokio::spawn(lane::accept_large_responses(
+        spawn(lane::accept_large_responses(
             Arc::clone(&state),
             ReadingTask::new(&state),
         ));

@@ -7,7 +7,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::timeout;
 
 use super::{
     calls::{Answer, Calls, fail_all},
@@ -22,6 +21,7 @@ use crate::{
         stream::{FrameReader, ReadError, Side, broken_status, set_priority, wire_status},
     },
     method::Priority,
+    platform::{spawn, timeout},
     status::{Result, Status},
     wire::{FrameType, Header, Hello, RequestId, StatusHead, WireError},
 };
@@ -246,7 +246,7 @@ pub(super) async fn accept_large_responses<L: Link>(
 ) {
     while let Ok(recv) = state.link.accept_uni().await {
         let (state, reading) = (Arc::clone(&state), ReadingTask::new(&state));
-        tokio::spawn(async move {
+        spawn(async move {
             if let Err(error) = read_large_response(&state, recv).await {
                 tracing::debug!(peer = %state.link.peer(), %error, "ignoring a stream of the server that carries no response");
             }

@@ -8,8 +8,6 @@ use std::{
     },
 };
 
-use tokio::runtime;
-
 use super::{
     lane::{self, Lane},
     state::{ReadingTask, State},
@@ -17,13 +15,14 @@ use super::{
 use crate::{
     link::{io::Link, lane::Wake, ping::put_client_hello},
     method::Priority,
+    platform::Handle,
 };
 
 /// Opens lanes on demand and chooses the lane of each call.
 pub(super) struct Lanes<L: Link> {
     pub(super) state: Arc<State<L>>,
     /// Runtime on which the connection was opened. The tasks of lanes run there, regardless of the runtime of a caller.
-    pub(super) runtime: runtime::Handle,
+    pub(super) runtime: Handle,
     by_priority: [PriorityLanes<L>; Priority::ALL.len()],
     /// Number of lanes over which the calls of one priority are spread. Never zero.
     spread: AtomicUsize,
@@ -58,7 +57,7 @@ impl<L: Link> Lanes<L> {
     pub(super) fn new(state: Arc<State<L>>) -> Self {
         Self {
             state,
-            runtime: runtime::Handle::current(),
+            runtime: Handle::current(),
             by_priority: Default::default(),
             spread: AtomicUsize::new(1),
         }

@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout},
-};
+use tokio::sync::watch;
 
 use super::{lanes::Lanes, state::State};
 use crate::{
@@ -23,6 +20,7 @@ use crate::{
         silence,
     },
     method::Priority,
+    platform::{self, Instant, sleep, timeout},
     status::Status,
 };
 
@@ -46,9 +44,9 @@ pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
     // Created before the task is spawned: a task on a runtime that shuts down may be dropped without being polled.
     let guard = FailOnDrop(Arc::clone(&lanes.state));
     if lanes.state.is_reverse() {
-        tokio::spawn(run_reverse(guard, lanes));
+        platform::spawn(run_reverse(guard, lanes));
     } else {
-        tokio::spawn(run(guard, lanes));
+        platform::spawn(run(guard, lanes));
     }
 }
 

@@ -7,13 +7,12 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::sleep;
-
 use super::{duplex::STALL_TIMEOUT, state::State};
 use crate::{
     call::Method,
     link::io::Link,
     method::Priority,
+    platform::sleep,
     status::{Result, Status},
 };
 

@@ -9,10 +9,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use tokio::{
-    sync::{Notify, watch},
-    time::{Instant, timeout},
-};
+use tokio::sync::{Notify, watch};
 
 use super::{
     calls::{Calls, fail_all},
@@ -21,7 +18,6 @@ use super::{
     liveness::{Liveness, LivenessConfig},
     reserve::Reserve,
 };
-use crate::size_limits::SizeLimits;
 use crate::{
     call::{Method, Request},
     dispatch::Silent,
@@ -38,6 +34,10 @@ use crate::{
     places::Places,
     status::{Result, Status},
     wire::{Hello, MethodRef, RequestHead, WireError},
+};
+use crate::{
+    platform::{Instant, timeout},
+    size_limits::SizeLimits,
 };
 
 /// Maximum time for reading the responses that arrived before the end of a connection.

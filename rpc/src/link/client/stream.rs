@@ -13,6 +13,7 @@ use crate::{
         stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority, wire_status},
     },
     metadata::Metadata,
+    platform::spawn,
     status::{Result, Status},
     wire::{FrameType, ResponseHead, StatusHead, WireError},
 };
@@ -113,7 +114,7 @@ struct RequestSender(AbortHandle);
 
 impl RequestSender {
     fn spawn<S: SendHalf>(mut writer: CallWriter<S>, body: Body) -> Self {
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let delivered = writer.stopped();
             match write_request(&mut writer, body).await {
                 Ok(()) => delivered.await,

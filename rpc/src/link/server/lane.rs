@@ -9,13 +9,15 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::{Instant, timeout};
 
 use super::{
     state::{ActiveCall, State, deadline},
     stream::{sleep_past, write_response},
 };
-use crate::call::BodyStream;
+use crate::{
+    call::BodyStream,
+    platform::{Instant, spawn, timeout},
+};
 use crate::{
     call::{Body, Codec, Response},
     dispatch::Dispatch,
@@ -268,7 +270,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         (id, serial): (RequestId, u64),
         call: impl Future<Output = ()> + Send + 'static,
     ) {
-        let task = tokio::spawn(call);
+        let task = spawn(call);
         self.state.calls.set_task(id, serial, task.abort_handle());
     }
 }

@@ -2,11 +2,6 @@
 
 use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep, sleep_until, timeout_at},
-};
-
 use super::{
     calls::{CallCount, Limits},
     lane,
@@ -25,6 +20,7 @@ use crate::{
         silence,
         stream::{FrameReader, ReadError},
     },
+    platform::{Instant, JoinSet, sleep, sleep_until, timeout_at},
     wire::{FrameType, Hello, WireError},
 };
 

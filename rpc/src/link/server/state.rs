@@ -5,10 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use tokio::time::Instant;
-
 use super::calls::{CallCount, Calls, Limits, Place};
-use crate::size_limits::SizeLimits;
 use crate::{
     call::{Body, Codec, Executions, Extensions, Method, Request, Wait},
     dispatch::Dispatch,
@@ -24,6 +21,7 @@ use crate::{
     status::Status,
     wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
 };
+use crate::{platform::Instant, size_limits::SizeLimits};
 
 /// Direction of the calls on a connection.
 #[cfg_attr(

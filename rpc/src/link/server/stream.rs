@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep_until};
 
 use super::state::{State, deadline};
 use crate::{
@@ -15,6 +14,7 @@ use crate::{
     },
     metadata::Metadata,
     method::MethodDescriptor,
+    platform::{Instant, sleep_until},
     server::{HandlerFuture, too_many_trailers},
     status::Status,
     wire::{FrameType, Header, RequestHead, ResponseHead, WireError},

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::config::DualConfig;
+use crate::platform::Instant;
 
 /// Measures the time in which the monitor task was running.
 #[derive(Debug, Default)]

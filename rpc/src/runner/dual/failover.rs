@@ -3,13 +3,13 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use futures_util::future::OptionFuture;
-use tokio::time::Instant;
 
 use super::state::{ChannelState, Route};
 use crate::{
     call::{Method, Policy, Recall, Request, Response},
     code::Code,
     dispatch::Dispatch,
+    platform::Instant,
     runner::{
         Transport,
         gate::{carried_by, revision},

@@ -7,18 +7,14 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    runtime::Handle,
-    sync::Notify,
-    task::{AbortHandle, JoinSet},
-    time::sleep_until,
-};
+use tokio::{sync::Notify, task::AbortHandle};
 
 use super::{probe, state::ChannelState, switch::Actions};
 use crate::{
     call::{Codec, Request, Response},
     dispatch::Dispatch,
     method::ServiceDescriptor,
+    platform::{Handle, JoinSet, sleep_until},
     runner::Transport,
     status::Result,
 };

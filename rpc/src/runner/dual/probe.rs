@@ -2,13 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::Instant;
-
 use crate::{
     CallOptions,
     code::Code,
     dispatch::Dispatch,
     iroh_service, message,
+    platform::Instant,
     runner::gate::carried_by,
     status::{Result, Status},
 };

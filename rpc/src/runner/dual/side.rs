@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::{
     clock::Reading,
     config::DualConfig,
     counts::{Counts, Standing},
     response_time::ResponseTime,
 };
-use crate::{backoff::Backoff, status::Status};
+use crate::{backoff::Backoff, platform::Instant, status::Status};
 
 /// State of one side.
 #[derive(Debug)]

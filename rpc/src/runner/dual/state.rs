@@ -10,11 +10,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::Notify,
-    task::AbortHandle,
-    time::{Instant, timeout_at},
-};
+use tokio::{sync::Notify, task::AbortHandle};
 
 use super::{
     config::DualConfig,
@@ -24,6 +20,7 @@ use super::{
 use crate::{
     call::{Method, Recall, Request, Response},
     dispatch::Dispatch,
+    platform::{Instant, timeout_at},
     random::random_u64,
     runner::{Migration, Prefer, Transport},
     status::{Result, Status},

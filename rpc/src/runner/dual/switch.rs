@@ -4,8 +4,6 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::{
     choice::Choice,
     clock::{ActiveClock, Reading},
@@ -14,6 +12,7 @@ use super::{
     side::{Side, State},
 };
 use crate::{
+    platform::Instant,
     runner::{Prefer, Transport},
     status::Status,
 };

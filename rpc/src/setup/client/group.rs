@@ -2,8 +2,6 @@
 
 use std::{collections::HashSet, fmt, sync::Arc};
 
-use tokio::runtime::Handle;
-
 use super::{
     members::Members,
     settings::{Address, Settings, split},
@@ -11,6 +9,7 @@ use super::{
 use crate::{
     dispatch::{BoxFuture, Channel},
     peers::Answers,
+    platform::Handle,
     pool::{MAX_ADDRESSES, Pool, PooledChannel},
     status::{Result, Status},
 };

@@ -42,4 +42,6 @@ mod service;
 mod subject;
 
 pub use harness::{Connected, Queued, Queues};
-pub use run::{names, run};
+#[cfg(feature = "testing")]
+pub use run::run;
+pub use run::{names, run_async};

@@ -2,7 +2,9 @@
 
 use std::{fmt, time::Duration};
 
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
+
+use crate::platform::timeout;
 
 /// Timeout of all waits. It is much longer than necessary on a busy machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);

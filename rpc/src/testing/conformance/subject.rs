@@ -15,7 +15,7 @@ use super::{
     probe::Counter,
     service::{Conformance, ConformanceClient, Parcel, Refusal, Total},
 };
-use crate::{CallOptions, Context, Result, Status, Streaming};
+use crate::{CallOptions, Context, Result, Status, Streaming, platform::spawn};
 
 /// State and event counters of the handlers.
 #[derive(Debug)]
@@ -360,7 +360,7 @@ impl RunningHandler {
             Action::Delegate => {
                 let requests = self.requests.take();
                 let subject = Arc::clone(&self.guard.subject);
-                tokio::spawn(async move {
+                spawn(async move {
                     let end = match requests {
                         Some(requests) => requests.collect().await.err(),
                         None => None,

@@ -14,11 +14,7 @@ use iroh::{
     endpoint::{Connection, Incoming, ServerConfig, VarInt},
     protocol::{AcceptError, DynProtocolHandler, ProtocolHandler},
 };
-use tokio::{
-    sync::{Notify, Semaphore, watch},
-    task::JoinSet,
-    time::{Instant, sleep, timeout, timeout_at},
-};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -33,6 +29,7 @@ use super::{
 use crate::{
     call::{GRACE, Shutdown, Standing},
     link::{self, CloseCode, Limits, Peaks, Services},
+    platform::{Instant, JoinSet, sleep, spawn, timeout, timeout_at},
     server::Router,
     status::OneLine,
 };
@@ -268,7 +265,7 @@ impl IrohServer {
         ServerHandle {
             server: self,
             endpoint,
-            accepting: tokio::spawn(accepting),
+            accepting: spawn(accepting),
             drained,
         }
     }
@@ -544,7 +541,7 @@ impl ProtocolHandler for IrohServer {
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
         // The connection is served by a task of its own, because iroh's router closes the whole endpoint if a handler panics.
         let server = self.clone();
-        let served = tokio::spawn(async move { server.serve(connection).await });
+        let served = spawn(async move { server.serve(connection).await });
         let _ = AbortOnDropHandle::new(served).await;
         Ok(())
     }
@@ -740,10 +737,10 @@ async fn handshake(server: IrohServer, incoming: Incoming, far: Option<Arc<Serve
         Ok((None, connection)) if server.is_draining() => server.serve(connection).await,
         // A task of its own outlives the accept loop, so that a shutdown can drain the connection. It also isolates panics.
         Ok((None, connection)) => {
-            tokio::spawn(async move { server.serve(connection).await });
+            spawn(async move { server.serve(connection).await });
         }
         Ok((Some(at), connection)) => {
-            tokio::spawn(async move { server.serve_other(at, connection).await });
+            spawn(async move { server.serve_other(at, connection).await });
         }
         Err(error) => tracing::debug!(?from, error = %OneLine(&error), "a handshake failed"),
     }

@@ -7,7 +7,6 @@ use iroh::{
     Endpoint, EndpointAddr, RelayUrl,
     endpoint::{ConnectError, ConnectOptions, VarInt},
 };
-use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     accept::IrohServer,
@@ -25,6 +24,7 @@ use crate::{
     dispatch::Connect,
     explain::no_answer,
     link::{CloseCode, Connection, LivenessConfig},
+    platform::{Instant, sleep, timeout},
     status::{Result, Status},
 };
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{runtime::Handle, sync::watch, time::sleep};
+use tokio::sync::watch;
 
 use super::link::IrohLink;
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
         LivenessConfig, Peaks, Services,
     },
     peers::{Presence, Session},
+    platform::{Handle, sleep, spawn},
     server::Router,
 };
 
@@ -68,7 +69,7 @@ impl Served {
         let connection = Connection::offering(link, liveness, offer, Arc::clone(&self.calls), stop);
         let to_server = connection.borrowed();
         presence.begin()(Some(Box::new(|| Channel::new(to_server))));
-        tokio::spawn(self.run(reverse, presence, router, Direction::Reverse, drain));
+        spawn(self.run(reverse, presence, router, Direction::Reverse, drain));
         connection
     }
 

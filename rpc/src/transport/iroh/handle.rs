@@ -5,6 +5,8 @@ use std::{mem, ops::Deref};
 use iroh::Endpoint;
 use tokio::sync::mpsc;
 
+use crate::platform::spawn;
+
 /// Handle of an endpoint that belongs either to the user or to this crate.
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointHandle {
@@ -26,7 +28,7 @@ impl EndpointHandle {
     pub(crate) fn owned(endpoint: Endpoint) -> Self {
         let (in_use, mut unused) = mpsc::channel(1);
         let last = LastHandle(endpoint.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             unused.recv().await;
             last.0.close().await;
             drop(last);

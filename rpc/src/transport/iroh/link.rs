@@ -16,10 +16,7 @@ use iroh::{
         Connection, ConnectionError, PathId, ReadError, RecvStream, SendStream, VarInt, WriteError,
     },
 };
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep},
-};
+use tokio::sync::Semaphore;
 
 use super::{
     config::{
@@ -37,6 +34,7 @@ use crate::{
         Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
         SendHalf, StreamCode,
     },
+    platform::{Handle, Instant, sleep, timeout},
 };
 
 /// Time for which the endpoint of a closed connection is kept alive, so that the close frame is sent.
@@ -227,7 +225,7 @@ impl Link for IrohLink {
         // An endpoint whose last handle is dropped sends nothing more. The peer would then notice the end of the connection only by its
         // idle timeout.
         if let Some(endpoint) = self.endpoint.clone()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && let Ok(runtime) = Handle::try_current()
         {
             runtime.spawn(async move {
                 sleep(CLOSE_LINGER).await;
@@ -246,7 +244,7 @@ impl Link for IrohLink {
                 }
             }
         };
-        let _ = tokio::time::timeout(CLOSE_LINGER, sent).await;
+        let _ = timeout(CLOSE_LINGER, sent).await;
     }
 
     async fn closed(&self) -> Broken {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use futures_util::stream::{self, BoxStream, StreamExt as _};
+use futures_util::stream::{self, StreamExt as _};
 use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayMap, RelayMode, RelayUrl,
     address_lookup::{self, AddressLookup, Item},
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     explain::warn,
     link::LivenessConfig,
+    platform::{LookupStream, system_roots},
     proxy::Proxy,
     status::{Result, Status},
 };
@@ -148,7 +149,7 @@ impl NetworkConfig {
             return builder;
         }
         // Loading the certificates of the system takes milliseconds, and only relays need them.
-        let mut roots = rustls_native_certs::load_native_certs().certs;
+        let mut roots = system_roots();
         roots.extend(self.roots.iter().cloned());
         let builder = builder.ca_tls_config(CaTlsConfig::embedded().with_extra_roots(roots));
         // iroh has one proxy for all relays.
@@ -263,7 +264,7 @@ impl AddressLookup for AtRelays {
     fn resolve(
         &self,
         peer: EndpointId,
-    ) -> Option<BoxStream<'static, Result<Item, address_lookup::Error>>> {
+    ) -> Option<LookupStream<Result<Item, address_lookup::Error>>> {
         let relays = self.0.iter().cloned();
         let address = relays.fold(EndpointAddr::new(peer), EndpointAddr::with_relay_url);
         Some(stream::iter([Ok(Item::new(address.into(), "relays", None))]).boxed())

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::sleep;
+use crate::platform::sleep;
 
 /// Interval and number of the probes. Linux reports a closed port once a second, and the packets of
 /// QUIC compete for that report.

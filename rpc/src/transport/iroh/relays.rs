@@ -6,19 +6,17 @@
 use std::{collections::BTreeSet, error::Error as _, time::Duration};
 
 use futures_util::future::join_all;
-use iroh::{Endpoint, RelayUrl, SecretKey, Watcher as _, endpoint::RelayStatus};
+use iroh::{Endpoint, RelayUrl, Watcher as _, endpoint::RelayStatus};
 use iroh_relay::{
-    client::{ClientBuilder, ConnectError, DialError},
+    client::{ConnectError, DialError},
     protos::handshake,
 };
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use tokio::sync::oneshot;
 
 use super::network::NetworkConfig;
 use crate::{
     explain::warn,
+    platform::{IS_BROWSER, is_dns_error, relay_client, sendable, sleep, spawn, timeout},
     proxy::Proxy,
     status::{OneLine, Result, Status},
 };
@@ -76,7 +74,7 @@ impl NetworkConfig {
         }
         let (failed, has_failed) = oneshot::channel();
         let kept = self.clone().keep_relay(endpoint.clone(), failed);
-        tokio::spawn(endpoint.closed().run_until(kept));
+        spawn(endpoint.closed().run_until(kept));
         tokio::select! {
             _ = timeout(RELAY_TIMEOUT, endpoint.online()) => {}
             _ = has_failed => {}
@@ -132,11 +130,8 @@ impl NetworkConfig {
     async fn connect_to(&self, endpoint: &Endpoint, relay: &RelayUrl) -> Result<()> {
         let fault =
             |why| Status::unavailable(OneLine(format!("the relay {relay} {why}")).to_string());
-        let resolver = endpoint
-            .dns_resolver()
+        let mut client = relay_client(endpoint, relay.clone())
             .map_err(|why| fault(format!("cannot be reached: {why}")))?;
-        let mut client = ClientBuilder::new(relay.clone(), SecretKey::generate(), resolver.clone())
-            .tls_client_config(endpoint.tls_config().clone());
         let token = self
             .relay_map()
             .get(relay)
@@ -148,8 +143,9 @@ impl NetworkConfig {
         if let Some(url) = proxy.as_ref().and_then(|it| it.url.parse().ok()) {
             client = client.proxy_url(url);
         }
-        match timeout(CHECK_TIMEOUT, client.connect()).await {
-            Ok(Ok(_)) => Ok(()),
+        let connected = sendable(async move { client.connect().await.map(drop) });
+        match timeout(CHECK_TIMEOUT, connected).await {
+            Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(fault(explain(&error, proxy.as_ref(), token.is_some()))
                 .with_explained_source(error)),
             Err(_) => Err(fault(proxy.map_or_else(
@@ -167,6 +163,8 @@ pub(super) fn is_rejection(fault: &Status) -> bool {
         Some(ConnectError::Dial { source, .. }) => {
             matches!(source, DialError::ProxyConnectInvalidStatus { .. })
         }
+        // A browser does not tell a page why a WebSocket has failed.
+        Some(ConnectError::Websocket { .. }) => !IS_BROWSER,
         other => other.is_some(),
     }
 }
@@ -182,7 +180,7 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
         },
         (ConnectError::Dial { source, .. }, None) => match source {
             DialError::Timeout { .. } => NO_ANSWER.to_owned(),
-            DialError::Dns { .. } => "has no address; check its name and the DNS".to_owned(),
+            source if is_dns_error(source) => "has no address; check its name and the DNS".to_owned(),
             DialError::Io { source, .. } => format!("cannot be reached: {source}; check that it runs"),
             source => format!("cannot be reached: {source:#}"),
         },
@@ -217,6 +215,9 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
         ) => "admits only certain keys, or needs a token; set it with --relay-token-file, \
               `relay_token_file` or `NetworkConfig::relay_token`"
             .to_owned(),
+        (ConnectError::Websocket { .. }, _) if IS_BROWSER => {
+            "cannot be reached; the console of the browser shows the cause".to_owned()
+        }
         (ConnectError::Websocket { source, .. }, _) => {
             format!("does not answer like an iroh relay: {source}; check the port, and http:// or https://")
         }

@@ -16,7 +16,7 @@ use super::super::{
     probe::soon,
     service::Conformance,
 };
-use crate::{Context, Streaming};
+use crate::{Context, Streaming, platform::spawn};
 
 const ITEM_BYTES: usize = 10_000;
 
@@ -86,7 +86,7 @@ pub(super) async fn a_slow_handler_stops_the_client(bed: &TestBed) {
         counter.fetch_add(1, Ordering::SeqCst);
         item(number, ITEM_BYTES)
     }));
-    let call = tokio::spawn(async move { client.take(&Context::background(), requests).await });
+    let call = spawn(async move { client.take(&Context::background(), requests).await });
     bed.subject.started.reaches(1).await;
     let mut before = u64::MAX;
     while before != sent.load(Ordering::SeqCst) {

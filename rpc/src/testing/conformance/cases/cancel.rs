@@ -3,7 +3,6 @@
 use std::{future::Future, pin::pin};
 
 use bytes::Bytes;
-use tokio::task::JoinSet;
 
 use super::super::{
     bed::{TestBed, check},
@@ -12,7 +11,7 @@ use super::super::{
     probe::soon,
     service::Conformance,
 };
-use crate::{Code, Context, Streaming};
+use crate::{Code, Context, Streaming, platform::JoinSet};
 
 /// Polls `call` until `begun` completes, and then drops it.
 async fn drop_when(call: impl Future, begun: impl Future<Output = ()>) {

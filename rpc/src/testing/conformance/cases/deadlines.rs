@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use super::super::{
     bed::{TestBed, check},
@@ -12,7 +11,10 @@ use super::super::{
     probe::soon,
     service::{Conformance, ConformanceClient},
 };
-use crate::{CallOptions, Code, Context, Dispatch, Result, Status, Streaming};
+use crate::{
+    CallOptions, Code, Context, Dispatch, Result, Status, Streaming,
+    platform::{Instant, sleep},
+};
 
 /// Long enough for a call to reach its handler in most runs, for cases that do not depend on it.
 const DEADLINE: Duration = Duration::from_millis(250);
@@ -88,7 +90,7 @@ pub(super) async fn over_items_that_came_in_time(bed: &TestBed) {
     let mut responses = client.give(&bed.cx, Bytes::new()).await.unwrap();
     responses.next().await.unwrap().unwrap();
     // All further items may have been received already. The deadline still applies to a client that reads them slowly.
-    tokio::time::sleep(STREAM_DEADLINE).await;
+    sleep(STREAM_DEADLINE).await;
     let next = responses.next().await.unwrap();
     check(&next.unwrap_err(), Code::DeadlineExceeded, "deadline");
     assert!(responses.next().await.is_none(), "an error is the end");

@@ -1,7 +1,6 @@
 //! Many calls at once.
 
 use bytes::Bytes;
-use tokio::task::JoinSet;
 
 use super::super::{
     bed::TestBed,
@@ -10,7 +9,10 @@ use super::super::{
     probe::soon,
     service::{Conformance, ConformanceClient},
 };
-use crate::{Context, Streaming};
+use crate::{
+    Context, Streaming,
+    platform::{JoinSet, spawn},
+};
 
 pub(super) async fn a_thousand_calls_in_mixed_shapes(bed: &TestBed) {
     let client = bed.plan(Plan::during([Action::Items(20, 100)]));
@@ -28,7 +30,7 @@ pub(super) async fn a_thousand_calls_that_all_wait(bed: &TestBed) {
         during: vec![Action::Items(3, 8)],
     });
     let subject = std::sync::Arc::clone(&bed.subject);
-    let releaser = tokio::spawn(async move {
+    let releaser = spawn(async move {
         subject.started.reaches(1000).await;
         subject.release();
     });

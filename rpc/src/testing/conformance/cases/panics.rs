@@ -1,7 +1,6 @@
 //! Panics of a handler, before the response and in its stream. A panic ends only its own call.
 
 use bytes::Bytes;
-use tokio::task::JoinSet;
 
 use super::super::{
     bed::{TestBed, check},
@@ -10,7 +9,10 @@ use super::super::{
     probe::soon,
     service::Conformance,
 };
-use crate::{Code, Context, Status, Streaming};
+use crate::{
+    Code, Context, Status, Streaming,
+    platform::{JoinSet, spawn},
+};
 
 fn check_panicked(status: &Status) {
     check(status, Code::Unknown, "panicked");
@@ -39,7 +41,7 @@ pub(super) async fn before_the_answer(bed: &TestBed) {
 
 pub(super) async fn after_a_wait(bed: &TestBed) {
     let client = bed.plan(Plan::before([Action::Wait, Action::Panic]));
-    let call = tokio::spawn(async move { client.call(&Context::background(), Bytes::new()).await });
+    let call = spawn(async move { client.call(&Context::background(), Bytes::new()).await });
     bed.subject.started.reaches(1).await;
     bed.subject.release();
     let status = soon("the end of the call", call).await.unwrap();

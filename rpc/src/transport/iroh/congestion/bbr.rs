@@ -5,14 +5,11 @@
 //! the lowest round trip, and sends at that rate. CUBIC halves its rate every few losses, and the
 //! BBR3 of iroh backs off from 2 % of loss.
 
-use std::{
-    any::Any,
-    collections::VecDeque,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{any::Any, collections::VecDeque, sync::Arc, time::Duration};
 
 use iroh::endpoint::{Controller, ControllerFactory, ControllerMetrics, RttEstimator};
+
+use crate::platform::QuicInstant as Instant;
 
 /// Creates a [`Bbr`] for each path.
 #[derive(Debug)]

@@ -4,13 +4,11 @@
 //! probes of QUIC are then sent, whose interval grows to ten seconds within half a minute. A
 //! connection would stay silent for that long after the outage.
 
-use std::{
-    any::Any,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{any::Any, sync::Arc, time::Duration};
 
 use iroh::endpoint::{Controller, ControllerFactory, ControllerMetrics, RttEstimator};
+
+use crate::platform::QuicInstant as Instant;
 
 /// Wraps each controller of a factory.
 pub(super) struct PersistFactory(pub(super) Arc<dyn ControllerFactory + Send + Sync>);

@@ -1,0 +1,18 @@
+//! The platform in a browser, where the event loop of the page drives the timers and the tasks.
+
+#[cfg(feature = "iroh")]
+mod network;
+mod page;
+mod task;
+mod time;
+
+#[cfg(feature = "iroh")]
+pub(crate) use network::{
+    IS_BROWSER, LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable,
+    system_roots, with_sockets,
+};
+#[cfg(feature = "iroh")]
+pub use page::Signals;
+pub(crate) use page::{print_warning, random_seed};
+pub(crate) use task::{Handle, JoinSet, spawn};
+pub(crate) use time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at};

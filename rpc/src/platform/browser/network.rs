@@ -1,0 +1,49 @@
+//! iroh without sockets. The browser resolves the names of relays, and checks their certificates.
+
+use std::net::SocketAddr;
+
+use futures_util::FutureExt as _;
+use iroh::{Endpoint, RelayUrl, SecretKey, endpoint::Builder};
+use iroh_relay::client::{ClientBuilder, DialError};
+use rustls_pki_types::CertificateDer;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::task::spawn;
+
+pub(crate) const IS_BROWSER: bool = true;
+
+pub(crate) type QuicInstant = n0_future::time::Instant;
+
+pub(crate) type LookupStream<T> = futures_core::stream::LocalBoxStream<'static, T>;
+
+/// Moves the future to a task, because values of JavaScript are not `Send`.
+pub(crate) fn sendable<T: Send + 'static>(
+    future: impl Future<Output = T> + 'static,
+) -> impl Future<Output = T> + Send {
+    AbortOnDropHandle::new(spawn(future))
+        .map(|output| output.expect("only its handle aborts the task"))
+}
+
+pub(crate) fn with_sockets(
+    builder: Builder,
+    _required: SocketAddr,
+    _optional: Option<SocketAddr>,
+) -> Result<Builder, String> {
+    Ok(builder)
+}
+
+pub(crate) fn bound_sockets(_: &Endpoint) -> Vec<SocketAddr> {
+    Vec::new()
+}
+
+pub(crate) fn system_roots() -> Vec<CertificateDer<'static>> {
+    Vec::new()
+}
+
+pub(crate) fn relay_client(_: &Endpoint, relay: RelayUrl) -> Result<ClientBuilder, String> {
+    Ok(ClientBuilder::new(relay, SecretKey::generate()))
+}
+
+pub(crate) const fn is_dns_error(_: &DialError) -> bool {
+    false
+}

@@ -1,0 +1,23 @@
+//! The platform on an operating system, where tokio provides the clock and the tasks.
+
+#[cfg(feature = "iroh")]
+mod network;
+mod process;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+mod signal;
+
+pub(crate) use tokio::{
+    runtime::Handle,
+    spawn,
+    task::JoinSet,
+    time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at},
+};
+
+#[cfg(feature = "iroh")]
+pub(crate) use network::{
+    IS_BROWSER, LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable,
+    system_roots, with_sockets,
+};
+pub(crate) use process::{print_warning, random_seed};
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub use signal::Signals;
