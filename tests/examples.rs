@@ -78,6 +78,13 @@ fn fleet() {
     );
 }
 
+/// `.ci/browser` tests the chat, which needs WebAssembly and Chromium.
+#[test]
+fn browser_prints_its_usage() {
+    let output = run(example("browser").arg("--help"));
+    assert!(output.contains("RELAY_PORT"), "{output}");
+}
+
 #[test]
 fn protocol() {
     check(
