@@ -8,7 +8,7 @@ import { EventEmitter, once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 
-const TIMEOUT_MILLIS = 120_000;
+const TIMEOUT_MILLIS = 600_000;
 
 export function launch() {
   const profile = mkdtempSync(`${tmpdir()}/blixard-chromium-`);

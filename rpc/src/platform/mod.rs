@@ -21,6 +21,10 @@ pub(crate) use current::{
 };
 #[cfg(feature = "iroh")]
 pub(crate) use current::{
-    IS_BROWSER, LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable,
-    system_roots, with_sockets,
+    LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable, system_roots,
+    with_sockets,
 };
+
+/// Whether all packets go through the WebSockets of a browser.
+#[cfg(any(feature = "iroh", feature = "testing-browser"))]
+pub(crate) const IS_BROWSER: bool = cfg!(all(target_family = "wasm", target_os = "unknown"));

@@ -10,10 +10,10 @@ use blixard_rpc::{
     observe::TraceContext,
     serve,
     testing::conformance::{self, Connected, Queued},
-    transport::iroh::{FAR_STREAM_WINDOW_BYTES, IrohPeer},
+    transport::iroh::{IrohPeer, STREAM_WINDOW_BYTES},
 };
 use browser_tests::{Echo as _, EchoClient, EchoServer, Echoing, Probe as _, ProbeClient};
-use iroh::{EndpointAddr, SecretKey};
+use iroh::EndpointAddr;
 use iroh_tickets::endpoint::EndpointTicket;
 use n0_future::time::{Instant, sleep, timeout};
 use wasm_bindgen::prelude::*;
@@ -44,9 +44,11 @@ pub fn conformance_names() -> Vec<String> {
 pub async fn conformance(ticket: String, name: String) -> Outcome {
     let reach = Reach::of(ticket.parse::<IrohPeer>()?.address());
     conformance::run_async(&name, async |router| {
+        // An existing endpoint keeps the small windows of the native tests, which the cases fill many times.
+        let endpoint = reach.endpoint().bind().await.unwrap();
+        let client = endpoint.id().into();
         let server = serve(router).reach(reach).spawn().await.unwrap();
-        let key = SecretKey::generate();
-        let channel = connect(server.ticket()).key(key.clone()).await.unwrap();
+        let channel = connect(server.ticket()).endpoint(endpoint).await.unwrap();
         // The cases expect the codec that follows from the hello, which precedes any answer.
         EchoClient::new(channel.clone())
             .echo(Vec::new())
@@ -55,8 +57,8 @@ pub async fn conformance(ticket: String, name: String) -> Outcome {
         Connected {
             channel,
             codec: Codec::Postcard,
-            client: key.public().into(),
-            ahead_bytes: FAR_STREAM_WINDOW_BYTES as usize + MAX_CALL_QUEUE_BYTES,
+            client,
+            ahead_bytes: STREAM_WINDOW_BYTES as usize + MAX_CALL_QUEUE_BYTES,
             queued: Queued::Unknown("a channel does not report the queues of its connection"),
             keep: Box::new(server),
         }

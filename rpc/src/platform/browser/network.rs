@@ -10,8 +10,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::task::spawn;
 
-pub(crate) const IS_BROWSER: bool = true;
-
 pub(crate) type QuicInstant = n0_future::time::Instant;
 
 pub(crate) type LookupStream<T> = futures_core::stream::LocalBoxStream<'static, T>;

@@ -15,8 +15,8 @@ pub(crate) use tokio::{
 
 #[cfg(feature = "iroh")]
 pub(crate) use network::{
-    IS_BROWSER, LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable,
-    system_roots, with_sockets,
+    LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable, system_roots,
+    with_sockets,
 };
 pub(crate) use process::{print_warning, random_seed};
 #[cfg(any(feature = "iroh", feature = "grpc"))]

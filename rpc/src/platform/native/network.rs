@@ -9,9 +9,6 @@ use iroh::{
 use iroh_relay::client::{ClientBuilder, DialError};
 use rustls_pki_types::CertificateDer;
 
-/// Whether all packets go through the WebSockets of a browser.
-pub(crate) const IS_BROWSER: bool = false;
-
 /// Time as congestion controllers receive it.
 pub(crate) type QuicInstant = std::time::Instant;
 

@@ -4,10 +4,12 @@ use std::{fmt, time::Duration};
 
 use tokio::sync::watch;
 
-use crate::platform::timeout;
+use crate::platform::{IS_BROWSER, timeout};
 
 /// Timeout of all waits. It is much longer than necessary on a busy machine.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
+///
+/// In a browser, one thread encrypts and decrypts up to 72 MiB during one wait.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(if IS_BROWSER { 300 } else { 15 });
 
 /// Waits for a future that must complete soon.
 ///

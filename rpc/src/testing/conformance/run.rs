@@ -6,6 +6,7 @@ use super::{
     bed::TestBed,
     cases,
     harness::{Connected, Queued},
+    probe::TIMEOUT,
 };
 use crate::{platform::timeout, server::Router};
 
@@ -54,4 +55,4 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Time limit of a case. It is much longer than necessary on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = TIMEOUT.saturating_mul(4);
