@@ -1,0 +1,2 @@
+/* Replaces the header of an SDK in `.ci/platforms`. Only for `cargo check`. */
+#define assert(x) ((void)0)

@@ -1,0 +1,6 @@
+/* Replaces the header of an SDK in `.ci/platforms`. Only for `cargo check`. */
+#include <stddef.h>
+
+void *calloc(size_t, size_t);
+void *malloc(size_t);
+void free(void *);

@@ -1,0 +1,7 @@
+/* Replaces the header of an SDK in `.ci/platforms`. Only for `cargo check`. */
+#include <stddef.h>
+
+void *memcpy(void *, const void *, size_t);
+void *memmove(void *, const void *, size_t);
+void *memset(void *, int, size_t);
+int memcmp(const void *, const void *, size_t);
