@@ -14,6 +14,8 @@ use prost_types::field_descriptor_proto::Type;
 use serde::{Deserializer, Serializer, de, ser};
 use uuid::Uuid;
 
+#[cfg(any(feature = "chrono", feature = "jiff"))]
+use super::time::portable::UnixTime;
 use super::{
     DecodeError, Input, Key, Schema, Value, ValueType,
     encode::{nested, refuse},
@@ -178,14 +180,14 @@ converted!(iroh::EndpointAddr, String, |_| ValueType::scalar(Type::String, "Endp
         .map_err(|_| "the text is not the ticket of an endpoint"));
 
 #[cfg(feature = "chrono")]
-converted!(chrono::DateTime<chrono::Utc>, std::time::SystemTime, <std::time::SystemTime as Value>::value_type,
+converted!(chrono::DateTime<chrono::Utc>, UnixTime, <std::time::SystemTime as Value>::value_type,
     to(time) match time.timestamp_subsec_nanos() {
-        ..1_000_000_000 => Ok(std::time::SystemTime::from(*time)),
+        nanos @ ..1_000_000_000 => Ok(UnixTime(time.timestamp(), nanos as i32)),
         _ => Err("a time is in a leap second, which google.protobuf.Timestamp cannot represent"),
     },
-    from(time) Ok::<_, String>(Self::from(time)));
+    from(time) Self::from_timestamp(time.0, time.1 as u32).ok_or("a time is out of range"));
 
 #[cfg(feature = "jiff")]
-converted!(jiff::Timestamp, std::time::SystemTime, <std::time::SystemTime as Value>::value_type,
-    to(time) Ok::<_, &str>(std::time::SystemTime::from(*time)),
-    from(time) Self::try_from(time).map_err(|error| error.to_string()));
+converted!(jiff::Timestamp, UnixTime, <std::time::SystemTime as Value>::value_type,
+    to(time) Ok::<_, &str>(UnixTime(time.as_second(), time.subsec_nanosecond())),
+    from(time) Self::new(time.0, time.1).map_err(|error| error.to_string()));
