@@ -2,7 +2,11 @@
 //!
 //! The code is in the folder `browser`, because the page is compiled to WebAssembly.
 
-use std::{env, error::Error, process::{Command, ExitCode}};
+use std::{
+    env,
+    error::Error,
+    process::{Command, ExitCode},
+};
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let status = Command::new("bash")

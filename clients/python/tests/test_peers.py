@@ -104,6 +104,17 @@ def test_no_usable_hello(connect, fake, hello):
         connect(fake.ticket, connect_timeout=0.5).unary_unary(GREET)(b"")
 
 
+def test_a_response_stream_that_ends_within_its_first_frame(fake, unary):
+    async def handler(request):
+        request.send = keep(await request.connection.open_uni())
+        await request.reply(frame(RESPONSE, size=9))
+        await request.send.finish()
+
+    fake.handler = handler
+    with fails("UNAVAILABLE"):
+        unary(b"")
+
+
 def test_no_answer_to_pings(connect, fake):
     fake.answers_pings = False
     with fails("UNAVAILABLE", "pings"):

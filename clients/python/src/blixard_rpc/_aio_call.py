@@ -139,7 +139,11 @@ class UnaryStreamCall(_Reader, aio.UnaryStreamCall[Any, Any]):
 
 
 class StreamUnaryCall(_Writer, _SingleResponse, aio.StreamUnaryCall[Any, Any]):
-    """A call with a stream of requests."""
+    """A call with a stream of requests. Dropping the object before their end cancels the call."""
+
+    def __del__(self) -> None:
+        if not (self.done() or self._has_iterator or self._state.half_closed):
+            defer(self._loop, self._state.cancel)
 
 
 class StreamStreamCall(_Writer, _Reader, aio.StreamStreamCall[Any, Any]):

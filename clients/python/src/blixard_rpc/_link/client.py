@@ -46,6 +46,9 @@ class Client:
     def begin_closing(self, grace: float | None = None) -> asyncio.Task[None]:
         if self._closing is None:
             self._closing = self.loop.create_task(self._close(grace))
+        elif not grace:
+            for call in self._calls:
+                call.finish(_CLOSED)
         return self._closing
 
     def _check_usable(self) -> None:

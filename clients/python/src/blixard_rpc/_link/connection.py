@@ -1,7 +1,6 @@
 """A connection to a server: the hello, incoming frames, liveness and draining."""
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -10,7 +9,7 @@ from .._wire.frames import HELLO_ID, PING_ID, Kind
 from .._wire.limits import METADATA_BYTES
 from .._wire.status import Malformed, Unavailable
 from .lane import Lane
-from .quic import Close, Quic, Stream
+from .quic import Close, Quic, Stream, Truncated
 
 _NORMAL, _CRITICAL = 1, 3
 _TICK_SECONDS = 1.0
@@ -174,9 +173,13 @@ class Connection:
         self._spawn(self._readers, self._accept())
         taken = False
         try:
-            with contextlib.suppress(Unavailable):
-                frame = await stream.read()
-                taken = frame.kind == Kind.RESPONSE and self.lane.answer(frame, stream)
+            frame = await stream.read()
+            taken = frame.kind == Kind.RESPONSE and self.lane.answer(frame, stream)
+        except Truncated:
+            # The call that waits for this response may be unknown, so the connection must end.
+            raise
+        except Unavailable:
+            pass
         finally:
             if not taken:
                 stream.release()

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import time
 from collections.abc import Callable
 
 import iroh
@@ -32,7 +33,7 @@ class Dialer:
         self._connections: set[Connection] = set()
         self._attempt: asyncio.Task[str | None] | None = None
         self._persistent = False
-        self._backoff = 0.0
+        self._backoff = self._retry_at = 0.0
 
     async def connection(self, wait_for_ready: bool) -> Connection:
         """Returns a connection on which the caller has a place, until it calls `leave`."""
@@ -74,7 +75,7 @@ class Dialer:
     async def _try(self) -> str | None:
         """Makes one attempt, and returns the reason if it fails."""
         try:
-            await asyncio.sleep(self._backoff * random.uniform(0.8, 1.2))
+            await asyncio.sleep(max(0.0, self._retry_at - time.monotonic()))
             self._set_state(State.CONNECTING)
             async with asyncio.timeout(self._settings.connect_timeout):
                 self._current = await self._open()
@@ -91,9 +92,9 @@ class Dialer:
         finally:
             self._attempt = None
         self._backoff = min(2 * self._backoff + _MIN_BACKOFF_SECONDS, _MAX_BACKOFF_SECONDS)
+        self._retry_at = time.monotonic() + self._backoff * random.uniform(0.8, 1.2)
         self._set_state(State.TRANSIENT_FAILURE)
-        if self._persistent:
-            self.connect()
+        self._redial()
         return f"cannot connect to {self._settings.address.id().fmt_short()}: {why}"
 
     async def _open(self) -> Connection:
@@ -114,9 +115,13 @@ class Dialer:
         if (connection := self._current) and connection.retired:
             self._current = None
             self._set_state(State.IDLE)
-            if connection.calls and connection.is_suspected():
-                # A new handshake reveals a restart to the calls that wait.
-                self.connect()
+            self._redial()
+
+    def _redial(self) -> None:
+        # A new handshake reveals a restart to the calls that wait.
+        waits = any(it.calls and it.is_suspected() for it in self._connections)
+        if (waits or self._persistent) and self.state is not State.SHUTDOWN:
+            self._dial()
 
     def _set_state(self, state: State) -> None:
         if self.state not in (state, State.SHUTDOWN):
