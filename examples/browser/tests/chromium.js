@@ -20,7 +20,7 @@ export function launch() {
     ...(process.getuid?.() === 0 ? ["--no-sandbox"] : []),
   ];
   const child = spawn(process.env.CHROMIUM ?? "chromium", flags, { stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
-  const messages = new EventEmitter();
+  const messages = new EventEmitter().setMaxListeners(0);
   let [lastId, partial] = [0, ""];
   child.stdio[4].setEncoding("utf8").on("data", (data) => {
     const texts = (partial + data).split("\0");
