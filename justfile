@@ -20,7 +20,7 @@ network *TESTS="network::clusters network::fleet network::network_changes networ
     cargo test --workspace --test iroh -- --include-ignored --test-threads 1 --show-output {{TESTS}}
 
 # Runs the checks that are too slow for CI, before a release. It takes hours, and needs root, `cargo-semver-checks` and a clean work tree.
-release-check: verify thorough network packages (semver "aaa05ce") (semver "70ceeb4") (upgrade "aaa05ce") (upgrade "70ceeb4") (raft "20" "aaa05ce") (raft "20" "70ceeb4") long-rounds mutants newest
+release-check: verify thorough browser platforms network packages (semver "aaa05ce") (semver "70ceeb4") (upgrade "aaa05ce") (upgrade "70ceeb4") (raft "20" "aaa05ce") (raft "20" "70ceeb4") long-rounds mutants newest
     cargo check --locked -p blixard
     cargo build --locked -p blixard --features node
     CI=true bash .ci/debian
@@ -59,6 +59,14 @@ protos:
 # Installs the tools for tests with other languages, below target/.
 tools:
     bash .ci/tools
+
+# Tests the client and the chat in Chromium. `just browser bench` measures size and speed.
+browser *ARGS:
+    bash .ci/browser {{ARGS}}
+
+# Checks other operating systems, aarch64 and the oldest Rust.
+platforms *NAMES:
+    bash .ci/platforms {{NAMES}}
 
 # Checks the Python client, and tests its wheel against Rust servers. `just python -k deadline` selects tests.
 python *ARGS:

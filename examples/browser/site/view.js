@@ -2,6 +2,7 @@
 
 import init, { Chat } from "./chat.js";
 
+const MAX_LINES = 1000;
 const $ = (selector) => document.querySelector(selector);
 const state = { isConnected: false, pages: 1 };
 
@@ -23,6 +24,7 @@ globalThis.view = {
     time.textContent = new Date(millis).toLocaleTimeString([], { timeStyle: "short" });
     line.classList.toggle("own", name === $("#name").value);
     $("#lines").append(line);
+    if ($("#lines").childElementCount > MAX_LINES) $("#lines").firstElementChild.remove();
     line.scrollIntoView({ block: "nearest" });
   },
 };

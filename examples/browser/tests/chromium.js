@@ -8,7 +8,7 @@ import { EventEmitter, once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 
-const TIMEOUT_MILLIS = 600_000;
+const TIMEOUT_MILLIS = 1_260_000;
 
 export function launch() {
   const profile = mkdtempSync(`${tmpdir()}/blixard-chromium-`);
@@ -19,9 +19,11 @@ export function launch() {
     "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-features=MediaRouter",
     ...(process.getuid?.() === 0 ? ["--no-sandbox"] : []),
   ];
-  const child = spawn(process.env.CHROMIUM ?? "chromium", flags, { stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
+  const child = spawn(process.env.CHROMIUM ?? "chromium", flags, { stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"] });
   const messages = new EventEmitter().setMaxListeners(0);
-  let [lastId, partial] = [0, ""];
+  let [lastId, partial, errors] = [0, "", ""];
+  child.stderr.on("data", (data) => (errors = (errors + data).slice(-2000))).unref();
+  child.on("exit", (code) => code && messages.emit("error", new Error(`Chromium has exited: ${errors}`)));
   child.stdio[4].setEncoding("utf8").on("data", (data) => {
     const texts = (partial + data).split("\0");
     partial = texts.pop();
