@@ -1,13 +1,13 @@
 //! Deletion of content from the blob store, and protection of content that is being transferred or shared.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 use blixard_rpc::{Result, Status};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::{
     in_use::Held,
-    store::{ImageStore, clear},
+    store::{ImageStore, blocking, clear},
 };
 use crate::image::{gate::Following, validate::Word};
 
@@ -61,6 +61,16 @@ impl ImageStore {
     /// See [`collect`](Self::collect).
     pub(crate) async fn delete(&self, deletion_lock: &DeletionLock, hash: Word) -> Result<()> {
         self.remove(deletion_lock, Some(hash)).await
+    }
+
+    /// Deletes the content of a transfer that has just ended.
+    pub(crate) async fn discard(&self, deletion_lock: &DeletionLock, hash: Word) -> Result<()> {
+        self.delete(deletion_lock, hash).await?;
+        // When a partial content becomes idle, iroh-blobs syncs it and then writes its bitfield,
+        // possibly after the deletion. A request for the same content waits for that write.
+        let _ = self.store().observe(hash).await;
+        let bitfield = self.0.paths.bitfield_path(&hash.into());
+        blocking(move || drop(fs::remove_file(bitfield))).await
     }
 
     /// Deletes all content that is neither recorded nor in use.
