@@ -122,6 +122,7 @@ async fn every_command_has_a_man_page_and_an_example() {
     for command in pages
         .lines()
         .map(|page| page.trim_end_matches(".1").replace('-', " "))
+        .map(|command| command.replace("replace authority", "replace-authority"))
     {
         let help = user.ok(&format!("{command} --help")).await;
         assert!(help.contains(&format!("Examples:\n  {command}")), "{help}");

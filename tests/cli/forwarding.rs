@@ -245,6 +245,6 @@ async fn json_works_once_a_late_server_has_started() {
     ))
     .await;
     assert_eq!(user.ok(&curl("Count", "proto")).await, "415");
-    let get = curl("Nothing?encoding=json", "json") + " -X GET";
+    let get = curl("Nothing'?encoding=json&message=%7B%7D'", "json") + " -X GET";
     assert_eq!(user.ok(&get).await, "404");
 }

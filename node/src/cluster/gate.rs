@@ -203,13 +203,8 @@ impl Gate {
     /// Logs an action of the peer with this key.
     pub(crate) fn audit(&self, key: Option<&str>, action: &str) {
         let key = key.unwrap_or("unknown");
-        tracing::info!(
-            kind = "audit",
-            caller = key,
-            "{} {}",
-            OneLine(self.name_of(key)),
-            OneLine(action)
-        );
+        let (caller, what) = (OneLine(self.name_of(key)), OneLine(action));
+        tracing::info!(kind = "audit", caller = key, "{caller} {what}");
     }
 
     /// Returns the id that a caller had, if it is a removed node.

@@ -15,7 +15,7 @@ use serde::{Deserializer, Serializer, de, ser};
 use uuid::Uuid;
 
 #[cfg(any(feature = "chrono", feature = "jiff"))]
-use super::time::portable::UnixTime;
+use super::time::UnixTime;
 use super::{
     DecodeError, Input, Key, Schema, Value, ValueType,
     encode::{nested, refuse},

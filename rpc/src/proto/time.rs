@@ -204,44 +204,43 @@ time!(
     TIMESTAMP_RANGE
 );
 
+/// Seconds and nanoseconds since 1970. `SystemTime` has no earlier times in a browser.
 #[cfg(any(feature = "chrono", feature = "jiff"))]
-pub(super) mod portable {
-    use super::*;
+#[derive(Clone, Copy)]
+pub(crate) struct UnixTime(pub(crate) i64, pub(crate) i32);
 
-    /// Seconds and nanoseconds since 1970. `SystemTime` has no earlier times in a browser.
-    #[derive(Clone, Copy)]
-    pub(crate) struct UnixTime(pub(crate) i64, pub(crate) i32);
-
-    impl From<UnixTime> for Parts {
-        fn from(UnixTime(seconds, nanos): UnixTime) -> Self {
-            let parts = Self { seconds, nanos };
-            parts.normalized().map_or(parts, |(seconds, nanos)| Self {
-                seconds,
-                nanos: nanos as i32,
-            })
-        }
+#[cfg(any(feature = "chrono", feature = "jiff"))]
+impl From<UnixTime> for Parts {
+    fn from(UnixTime(seconds, nanos): UnixTime) -> Self {
+        let parts = Self { seconds, nanos };
+        parts.normalized().map_or(parts, |(seconds, nanos)| Self {
+            seconds,
+            nanos: nanos as i32,
+        })
     }
-
-    impl TryFrom<Parts> for UnixTime {
-        type Error = DecodeError;
-
-        fn try_from(parts: Parts) -> Result<Self, DecodeError> {
-            parts
-                .normalized()
-                .filter(|(seconds, _)| TIMESTAMP_SECONDS.contains(seconds))
-                .map(|(seconds, nanos)| Self(seconds, nanos as i32))
-                .ok_or_else(|| DecodeError::malformed(TIMESTAMP_RANGE))
-        }
-    }
-
-    time!(
-        UnixTime,
-        "Timestamp",
-        Self(0, 0),
-        TIMESTAMP_SECONDS,
-        TIMESTAMP_RANGE
-    );
 }
+
+#[cfg(any(feature = "chrono", feature = "jiff"))]
+impl TryFrom<Parts> for UnixTime {
+    type Error = DecodeError;
+
+    fn try_from(parts: Parts) -> Result<Self, DecodeError> {
+        parts
+            .normalized()
+            .filter(|(seconds, _)| TIMESTAMP_SECONDS.contains(seconds))
+            .map(|(seconds, nanos)| Self(seconds, nanos as i32))
+            .ok_or_else(|| DecodeError::malformed(TIMESTAMP_RANGE))
+    }
+}
+
+#[cfg(any(feature = "chrono", feature = "jiff"))]
+time!(
+    UnixTime,
+    "Timestamp",
+    Self(0, 0),
+    TIMESTAMP_SECONDS,
+    TIMESTAMP_RANGE
+);
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 

@@ -233,8 +233,12 @@ async fn a_removed_member_loses_its_further_connections() -> Result<()> {
         .await?;
     let group = Group::connect([server.ticket()]).await?;
     let client = BulkClient::new(group.channel());
-    drop(soon(try_join_all((0..20).map(|_| client.idle()))).await?);
+    // The hello tells the client the limit.
+    client.give(0).await?;
+    let streams = soon(try_join_all((0..20).map(|_| client.idle()))).await?;
+    soon(client.give(0)).await?;
     assert!(server.peers().sessions().len() > 1);
+    drop(streams);
     group.set([""; 0])?;
     soon(async {
         while !server.peers().sessions().is_empty() {

@@ -426,7 +426,7 @@ async fn violations_on_a_stream_of_its_own() {
         case(
             "data over its limit",
             begun(header(DATA, PROTOBUF, 0, 10_567_701, ID)),
-            status(Code::ResourceExhausted, "the limit is 10567700"),
+            status(Code::ResourceExhausted, "the limit is 10485760"),
         ),
         case(
             "a message longer than its frame",
