@@ -156,6 +156,6 @@ mod tests {
         drop(storage.lock_deletion().await);
         assert_eq!(storage.0.in_use.state().deleting, None);
         storage.close().await;
-        std::fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(folder).unwrap();
     }
 }
