@@ -179,6 +179,7 @@ impl Keys {
     }
 
     /// Returns the first Ed25519 key, which is the id of the member on iroh.
+    #[cfg(feature = "openraft")]
     pub(crate) fn first(&self) -> Option<&[u8; 32]> {
         self.ed25519.first()
     }

@@ -3,8 +3,10 @@
 //!
 //! Permissions are set when a file is created, so that no other user can open the file in between. Permissions of Windows are not changed.
 
+#[cfg(unix)]
+use std::fs;
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{DirBuilder, File, OpenOptions},
     io,
     io::Read as _,
     path::Path,
