@@ -9,13 +9,17 @@ use super::{
 };
 use crate::{
     call::Request,
+    dispatch::Channel,
     middleware::{Next, from_fn},
     platform::bound_sockets,
     pool::{Pool, PoolConfig},
     server::Router,
     status::{Result, Status},
-    transport::iroh::{
-        Endpoint, EndpointHandle, IrohConnector, IrohServer, NetworkConfig, Reach, ServerHandle,
+    transport::{
+        Memory,
+        iroh::{
+            Endpoint, EndpointHandle, IrohConnector, IrohServer, NetworkConfig, Reach, ServerHandle,
+        },
     },
 };
 
@@ -74,6 +78,7 @@ impl OverIroh {
         let connector = known.into_iter().fold(connector, IrohConnector::network);
         let local = LocalServer {
             services: in_memory(router, stop.clone()),
+            connect_to_self,
             pool: Pool::waiting_for_restarts(connector.clone(), PoolConfig::default()),
             connector,
             network,
@@ -102,6 +107,17 @@ impl OverIroh {
         };
         bind_when_free(&key, network, sockets).await
     }
+}
+
+fn connect_to_self(server: &LocalServer, offer: Option<&Router>) -> Channel {
+    let key = server.endpoint.id();
+    let (mut memory, mut peers) = (Memory::new(server.services.clone()), None);
+    if let Some(offer) = offer {
+        memory = memory.offer_to(key, offer.clone());
+        // The server lists itself only if it can call itself back.
+        peers.clone_from(&server.services.peers);
+    }
+    Channel::new(memory.join(&peers.unwrap_or_default(), key))
 }
 
 /// Returns the router for the calls of a server to itself.

@@ -8,7 +8,7 @@ use futures_util::future::select;
 use super::settings::LocalServer;
 use super::{
     group::Group,
-    settings::{Address, Settings, split, trimmed},
+    settings::{Address, Fallback, Settings, split, trimmed},
 };
 use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
@@ -28,7 +28,8 @@ use crate::{
     server::Router,
     setup::endpoint::Identity,
     transport::iroh::{
-        Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
+        Endpoint, IrohServer, NetworkConfig, Offer, Reach, SecretKey,
+        address_lookup::AddressLookupBuilder,
     },
 };
 
@@ -148,7 +149,13 @@ impl<T> Connecting<T> {
     /// The channel is a [`DualChannel`] that prefers the first target. It uses the second while the first is away, and follows services
     /// that the server moves. Connecting succeeds if one of the two answers.
     pub fn or(mut self, other: impl fmt::Display) -> Self {
-        self.settings.other = Some(trimmed(&other));
+        self.settings.other = Some(Fallback {
+            target: trimmed(&other),
+            join: |prefer, iroh, grpc| {
+                let dual = DualChannel::preferring(prefer, iroh, grpc);
+                Channel::new(dual.waiting_for_restarts(RESTART_TIME))
+            },
+        });
         self
     }
 
@@ -177,7 +184,7 @@ impl<T> Connecting<T> {
     /// [Offers](Self::offer) the services of `server`, with its limits on calls and memory.
     #[cfg(feature = "iroh")]
     pub fn offer_with(mut self, server: IrohServer) -> Self {
-        self.settings.offers.push(server);
+        self.settings.offers.push(Offer::new(server));
         self
     }
 
@@ -283,10 +290,10 @@ impl Settings {
             return Ok(channel);
         };
         let (first, first_ready) = self.open(target).await?;
-        let (second, second_ready) = self.open(other).await?;
-        let dual = match (target.contains(':'), other.contains(':')) {
-            (false, true) => DualChannel::preferring(Prefer::Iroh, first, second),
-            (true, false) => DualChannel::preferring(Prefer::Grpc, second, first),
+        let (second, second_ready) = self.open(&other.target).await?;
+        let dual = match (target.contains(':'), other.target.contains(':')) {
+            (false, true) => (other.join)(Prefer::Iroh, first, second),
+            (true, false) => (other.join)(Prefer::Grpc, second, first),
             _ => {
                 return Err(Status::invalid_argument(
                     "`or` joins two transports: give one ticket or key, and one URL",
@@ -296,7 +303,7 @@ impl Settings {
         if !self.is_lazy {
             either(first_ready, second_ready).await?;
         }
-        Ok(Channel::new(dual.waiting_for_restarts(RESTART_TIME)))
+        Ok(dual)
     }
 
     async fn open(&self, target: &str) -> Result<(Channel, Ready)> {

@@ -7,29 +7,28 @@ use crate::size_limits::SizeLimits;
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConnector, GrpcPeer};
-#[cfg(feature = "iroh")]
 use crate::{
     dispatch::Channel,
+    pool::PoolConfig,
+    runner::Prefer,
+    status::{Result, Status},
+};
+#[cfg(feature = "iroh")]
+use crate::{
     link::LivenessConfig,
     pool::Pool,
+    server::Router,
     setup::endpoint::{Identity, Lookups, Sockets, bind},
-    transport::{
-        Memory,
-        iroh::{
-            Endpoint, EndpointHandle, IrohConnector, IrohPeer, IrohServer, NetworkConfig, Reach,
-        },
+    transport::iroh::{
+        Endpoint, EndpointHandle, IrohConnector, IrohPeer, NetworkConfig, Offer, Reach,
     },
-};
-use crate::{
-    pool::PoolConfig,
-    status::{Result, Status},
 };
 
 /// The part of `Connecting` that does not depend on the client.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     pub(super) targets: Vec<String>,
-    pub(super) other: Option<String>,
+    pub(super) other: Option<Fallback>,
     pub(super) is_lazy: bool,
     pub(super) sizes: SizeLimits,
     pub(super) pool: Option<PoolConfig>,
@@ -46,7 +45,7 @@ pub(super) struct Settings {
     #[cfg(feature = "iroh")]
     pub(super) server: Option<LocalServer>,
     #[cfg(feature = "iroh")]
-    pub(super) offers: Vec<IrohServer>,
+    pub(super) offers: Vec<Offer>,
     #[cfg(feature = "iroh")]
     pub(super) lookups: Lookups,
     #[cfg(feature = "grpc")]
@@ -55,12 +54,24 @@ pub(super) struct Settings {
     pub(super) tls: Option<ClientTls>,
 }
 
+/// The same server on the other transport.
+#[derive(Debug)]
+pub(super) struct Fallback {
+    pub(super) target: String,
+    /// Joins the channels of iroh and gRPC. A pointer, so that the linker removes the dual channel
+    /// from clients with one transport.
+    pub(super) join: fn(Prefer, Channel, Channel) -> Channel,
+}
+
 /// Server in this process whose endpoint makes the calls.
 #[cfg(feature = "iroh")]
 #[derive(Clone, Debug)]
 pub(crate) struct LocalServer {
     pub(crate) endpoint: EndpointHandle,
-    pub(crate) services: crate::server::Router,
+    pub(crate) services: Router,
+    /// Opens a channel to `services`, with an optional offer. A pointer, so that the linker removes
+    /// the transport in memory from programs without a server.
+    pub(crate) connect_to_self: fn(&Self, Option<&Router>) -> Channel,
     pub(crate) pool: Pool<IrohConnector>,
     pub(crate) connector: IrohConnector,
     pub(crate) network: NetworkConfig,
@@ -182,15 +193,8 @@ impl Settings {
         else {
             return None;
         };
-        (server.endpoint.id() == peer.id()).then(|| {
-            let (mut memory, mut peers) = (Memory::new(server.services.clone()), None);
-            if let Some(offer) = self.offers.first() {
-                memory = memory.offer_to(peer.id(), offer.router().clone());
-                // The server lists itself only if it can call itself back.
-                peers.clone_from(&server.services.peers);
-            }
-            Channel::new(memory.join(&peers.unwrap_or_default(), peer.id()))
-        })
+        let offer = self.offers.first().map(|it| it.server.router());
+        (server.endpoint.id() == peer.id()).then(|| (server.connect_to_self)(server, offer))
     }
 
     /// Returns the pool that the channels of a server share, if they have the default settings.
@@ -247,7 +251,7 @@ impl Settings {
             .offers
             .iter()
             .cloned()
-            .fold(connector, IrohConnector::offer))
+            .fold(connector, IrohConnector::with_offer))
     }
 
     /// Returns what all `peers` need. A client with a lookup of its own asks no public service for a key.

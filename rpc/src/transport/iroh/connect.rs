@@ -52,7 +52,7 @@ pub struct IrohConnector {
     liveness: LivenessConfig,
     /// `None` if the endpoint may have QUIC settings of its own, which must stay in effect.
     network: Option<NetworkConfig>,
-    offer: Option<IrohServer>,
+    offer: Option<Offer>,
 }
 
 impl IrohConnector {
@@ -98,8 +98,12 @@ impl IrohConnector {
     /// Lets the peers that this connector dials call the services of `server`, within its limits on
     /// calls and memory. When a connection is dropped, their calls have five seconds to complete.
     #[must_use]
-    pub fn offer(mut self, server: IrohServer) -> Self {
-        self.offer = Some(server);
+    pub fn offer(self, server: IrohServer) -> Self {
+        self.with_offer(Offer::new(server))
+    }
+
+    pub(crate) fn with_offer(mut self, offer: Offer) -> Self {
+        self.offer = Some(offer);
         self
     }
 
@@ -147,10 +151,10 @@ impl IrohConnector {
             why = Box::pin(self.expired(address, &relays, outage)) => return Err(unreachable(why)),
         };
         drop(opened);
-        let Some(server) = &self.offer else {
+        let Some(offer) = &self.offer else {
             return Ok(Connection::new(link, self.liveness));
         };
-        let connection = server.offered_to(address.id).dialled(link, self.liveness);
+        let connection = (offer.serve)(&offer.server, link, self.liveness);
         // The offer must be the first frame that the server reads.
         connection.hello().await?;
         Ok(connection)
@@ -277,5 +281,25 @@ impl Connect for IrohConnector {
 
     fn is_silent(connection: &IrohConnection) -> bool {
         connection.is_silent()
+    }
+}
+
+/// Services that a client offers to the peers that it dials.
+#[derive(Clone, Debug)]
+pub(crate) struct Offer {
+    pub(crate) server: IrohServer,
+    /// A pointer, so that the linker removes the server from clients that offer nothing.
+    serve: fn(&IrohServer, IrohLink, LivenessConfig) -> IrohConnection,
+}
+
+impl Offer {
+    pub(crate) fn new(server: IrohServer) -> Self {
+        Self {
+            server,
+            serve: |server, link, liveness| {
+                let peer = link.connection().remote_id();
+                server.offered_to(peer).dialled(link, liveness)
+            },
+        }
     }
 }

@@ -47,7 +47,7 @@ pub use self::{
     quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
     relays::{RELAY_TIMEOUT, parse_relay},
 };
-pub(crate) use self::{error::explain_bind, handle::EndpointHandle};
+pub(crate) use self::{connect::Offer, error::explain_bind, handle::EndpointHandle};
 pub use crate::link::{Limits, LivenessConfig};
 pub use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey, address_lookup,
