@@ -256,19 +256,25 @@ impl Settings {
 
     /// Returns what all `peers` need. A client with a lookup of its own asks no public service for a key.
     fn reach_of(&self, peers: &[&IrohPeer]) -> Reach {
-        let mut relays = std::collections::BTreeSet::new();
+        let mut relays = Vec::new();
         let addresses = peers.iter().map(|peer| peer.address());
         for address in addresses.filter(|it| !it.is_empty() || self.lookups.is_empty()) {
             match Reach::of(address) {
                 Reach::Direct => {}
-                Reach::Relays(own) => relays.extend(own),
+                Reach::Relays(own) => {
+                    for relay in own {
+                        if let Err(place) = relays.binary_search(&relay) {
+                            relays.insert(place, relay);
+                        }
+                    }
+                }
                 Reach::Internet => return Reach::Internet,
             }
         }
         if relays.is_empty() {
             Reach::Direct
         } else {
-            Reach::Relays(relays.into_iter().collect())
+            Reach::Relays(relays)
         }
     }
 }

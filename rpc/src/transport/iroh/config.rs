@@ -9,7 +9,7 @@ use iroh::{
     },
 };
 
-use super::congestion::{Congestion, Distance};
+use super::congestion::cubic;
 use crate::link::{DEFAULT_MAX_CALLS, MAX_SILENCE};
 
 /// Name of the protocol in the QUIC handshake.
@@ -87,7 +87,7 @@ pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBu
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
-        .congestion_controller_factory(Congestion::Cubic.factory(Distance::Near))
+        .congestion_controller_factory(cubic())
         .keep_alive_interval(KEEP_ALIVE)
         .max_idle_timeout(idle_timeout.try_into().ok())
 }

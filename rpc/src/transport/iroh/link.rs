@@ -34,7 +34,7 @@ use crate::{
         Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
         SendHalf, StreamCode,
     },
-    platform::{Handle, Instant, sleep, timeout},
+    platform::{Handle, IS_BROWSER, Instant, sleep, timeout},
 };
 
 /// Time for which the endpoint of a closed connection is kept alive, so that the close frame is sent.
@@ -157,6 +157,9 @@ impl IrohLink {
 
     /// Returns the current address of the peer and its round trip, unless the peer is reached through a relay.
     pub(super) fn direct_path(connection: &Connection) -> Option<(SocketAddr, Duration)> {
+        if IS_BROWSER {
+            return None;
+        }
         let paths = connection.paths();
         let mut paths: Vec<_> = paths.iter().collect();
         paths.sort_by_key(|path| !path.is_selected());

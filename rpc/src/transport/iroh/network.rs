@@ -13,12 +13,12 @@ use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{
     config::{FAR_STREAM_WINDOW_BYTES, ROAMING_TIMEOUT, transport_builder},
-    congestion::{Congestion, Distance},
+    congestion::{Congestion, Distance, Factory},
 };
 use crate::{
     explain::warn,
     link::LivenessConfig,
-    platform::{LookupStream, system_roots},
+    platform::{IS_BROWSER, LookupStream, system_roots},
     proxy::Proxy,
     status::{Result, Status},
 };
@@ -49,6 +49,9 @@ pub struct NetworkConfig {
     roots: Vec<CertificateDer<'static>>,
     token: Option<String>,
     congestion: Congestion,
+    /// Set with `congestion`. A pointer, so that the linker removes the algorithms that the default
+    /// does not use.
+    factory: Option<fn(Congestion, Distance) -> Factory>,
 }
 
 impl NetworkConfig {
@@ -113,6 +116,7 @@ impl NetworkConfig {
     #[must_use]
     pub const fn congestion(mut self, congestion: Congestion) -> Self {
         self.congestion = congestion;
+        self.factory = Some(Congestion::factory);
         self
     }
 
@@ -145,7 +149,8 @@ impl NetworkConfig {
                 .address_lookup(AtRelays(self.relays().to_vec())),
         };
         let builder = builder.transport_config(self.transport(Distance::Near));
-        if relays.is_empty() {
+        // A browser checks certificates and chooses proxies itself.
+        if IS_BROWSER || relays.is_empty() {
             return builder;
         }
         // Loading the certificates of the system takes milliseconds, and only relays need them.
@@ -184,6 +189,9 @@ impl NetworkConfig {
 
     /// Returns the proxy of the first relay that needs one.
     pub(super) fn proxy(&self) -> Result<Option<Proxy>, String> {
+        if IS_BROWSER {
+            return Ok(None);
+        }
         let relays: Vec<RelayUrl> = self.relay_map().urls();
         let mut proxies = relays
             .iter()
@@ -192,7 +200,10 @@ impl NetworkConfig {
     }
 
     pub(super) fn transport(&self, distance: Distance) -> QuicTransportConfig {
-        let controller = self.congestion.factory(distance);
+        let controller = match self.factory {
+            Some(factory) => factory(self.congestion, distance),
+            None => distance.default_factory(),
+        };
         let timeout = self
             .liveness
             .unwrap_or_default()

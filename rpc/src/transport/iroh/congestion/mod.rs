@@ -28,12 +28,13 @@ pub enum Congestion {
 }
 
 impl Congestion {
-    pub(super) fn factory(self, distance: Distance) -> Arc<dyn ControllerFactory + Send + Sync> {
-        Arc::new(PersistFactory(match (self, distance) {
-            (Self::Cubic, _) | (Self::Auto, Distance::Near) => Arc::new(CubicConfig::default()),
-            (Self::Bbr, _) | (Self::Auto, Distance::Far) => Arc::new(BbrFactory),
-            (Self::Bbr3, _) => Arc::new(Bbr3Config::default()),
-        }))
+    pub(super) fn factory(self, distance: Distance) -> Factory {
+        match self {
+            Self::Auto => distance.default_factory(),
+            Self::Cubic => cubic(),
+            Self::Bbr => bbr(),
+            Self::Bbr3 => Arc::new(PersistFactory(Arc::new(Bbr3Config::default()))),
+        }
     }
 }
 
@@ -58,4 +59,24 @@ impl FromStr for Congestion {
 pub(super) enum Distance {
     Near,
     Far,
+}
+
+impl Distance {
+    /// Returns the algorithm of [`Congestion::Auto`].
+    pub(super) fn default_factory(self) -> Factory {
+        match self {
+            Self::Near => cubic(),
+            Self::Far => bbr(),
+        }
+    }
+}
+
+pub(super) type Factory = Arc<dyn ControllerFactory + Send + Sync>;
+
+pub(super) fn cubic() -> Factory {
+    Arc::new(PersistFactory(Arc::new(CubicConfig::default())))
+}
+
+fn bbr() -> Factory {
+    Arc::new(PersistFactory(Arc::new(BbrFactory)))
 }
