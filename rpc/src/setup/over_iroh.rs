@@ -4,7 +4,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     address::resolve,
-    client::LocalServer,
+    client::{LocalServer, pooled},
     endpoint::{Identity, Lookups, Sockets, bind_when_free},
 };
 use crate::{
@@ -80,6 +80,7 @@ impl OverIroh {
             services: in_memory(router, stop.clone()),
             connect_to_self,
             pool: Pool::waiting_for_restarts(connector.clone(), PoolConfig::default()),
+            connect_to_peer: pooled,
             connector,
             network,
             endpoint,

@@ -4,12 +4,12 @@ use std::fmt;
 
 use futures_util::future::select;
 
-#[cfg(feature = "iroh")]
-use super::settings::LocalServer;
 use super::{
     group::Group,
-    settings::{Address, Fallback, Settings, split, trimmed},
+    settings::{Address, Fallback, Ready, Settings, split, trimmed},
 };
+#[cfg(feature = "iroh")]
+use super::{members::Members, settings::LocalServer};
 use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
@@ -25,6 +25,7 @@ use crate::{
 #[cfg(feature = "iroh")]
 use crate::{
     link::LivenessConfig,
+    platform::IS_BROWSER,
     server::Router,
     setup::endpoint::Identity,
     transport::iroh::{
@@ -314,36 +315,39 @@ impl Settings {
                     return Ok((memory, Box::pin(async { Ok(()) })));
                 }
                 let connector = self.iroh_connector(&[&peer]).await?;
-                let pool = self
-                    .shared_pool()
-                    .cloned()
-                    .unwrap_or_else(|| self.new_pool(connector));
-                if self.has_offer() {
-                    pool.channel(peer.clone()).dial();
-                }
-                Ok(pooled(&pool, peer))
+                Ok(match self.server_with_pool() {
+                    Some(server) => (server.connect_to_peer)(&server.pool, peer),
+                    // With the connector of groups, a page loads the code of the pool only once.
+                    None if IS_BROWSER => {
+                        self.own_pool(Members::single(connector), Address::Iroh(peer))
+                    }
+                    None => self.own_pool(connector, peer),
+                })
             }
             #[cfg(feature = "grpc")]
-            Address::Grpc(peer) => Ok(pooled(&self.new_pool(self.grpc_connector(&peer)?), peer)),
+            Address::Grpc(peer) => Ok(self.own_pool(self.grpc_connector(&peer)?, peer)),
             Address::Group => Err(Status::internal("a single target is no group")),
         }
     }
 
-    fn new_pool<C: Connect>(&self, connector: C) -> Pool<C> {
+    /// Opens a channel with a pool of its own.
+    fn own_pool<C: Connect>(&self, connector: C, peer: C::Peer) -> (Channel, Ready) {
+        let has_offer = connector.stays_connected();
         let config = self.pool.unwrap_or_default();
         // A dual channel tries its other side first, and waits for a restart itself.
-        if self.other.is_none() {
+        let pool = if self.other.is_none() {
             Pool::waiting_for_restarts(connector, config)
         } else {
             Pool::with_config(connector, config)
+        };
+        if has_offer {
+            pool.channel(peer.clone()).dial();
         }
+        pooled(&pool, peer)
     }
 }
 
-/// Connects a channel when it is awaited.
-type Ready = BoxFuture<'static, Result<()>>;
-
-fn pooled<C: Connect>(pool: &Pool<C>, peer: C::Peer) -> (Channel, Ready) {
+pub(crate) fn pooled<C: Connect>(pool: &Pool<C>, peer: C::Peer) -> (Channel, Ready) {
     let pooled = pool.channel(peer);
     let channel = Channel::new(pooled.clone());
     (channel, Box::pin(async move { pooled.ready().await }))

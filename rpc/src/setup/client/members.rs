@@ -1,6 +1,6 @@
 //! [`Members`]: opens the connections of a group, on any transport.
 
-use std::future::ready;
+use std::{future::ready, sync::Arc};
 
 #[cfg(feature = "iroh")]
 use tokio::sync::OnceCell;
@@ -35,6 +35,15 @@ impl Members {
         }
     }
 
+    /// Returns a connector that dials single peers with `connector`.
+    #[cfg(feature = "iroh")]
+    pub(super) fn single(connector: IrohConnector) -> Arc<Self> {
+        Arc::new(Self {
+            settings: Settings::default(),
+            iroh: connector.into(),
+        })
+    }
+
     /// Returns the connector of iroh. The first peers determine its relays.
     #[cfg(feature = "iroh")]
     pub(super) async fn iroh(&self, peers: &[&IrohPeer]) -> Result<&IrohConnector> {
@@ -43,7 +52,7 @@ impl Members {
     }
 }
 
-impl Connect for std::sync::Arc<Members> {
+impl Connect for Arc<Members> {
     type Peer = Address;
     type Connection = Member;
 
@@ -83,8 +92,8 @@ impl Connect for std::sync::Arc<Members> {
     }
 
     /// For the pool, a group is a name whose addresses the program sets.
-    fn resolve(&self, _: &Address) -> Option<BoxFuture<'static, Result<Vec<Address>>>> {
-        Some(Box::pin(ready(Ok(Vec::new()))))
+    fn resolve(&self, address: &Address) -> Option<BoxFuture<'static, Result<Vec<Address>>>> {
+        (*address == Address::Group).then(|| Box::pin(ready(Ok(Vec::new()))) as _)
     }
 
     fn max_calls(member: &Member) -> usize {
@@ -98,6 +107,10 @@ impl Connect for std::sync::Arc<Members> {
     }
 
     fn stays_connected(&self) -> bool {
+        #[cfg(feature = "iroh")]
+        if let Some(connector) = self.iroh.get() {
+            return connector.stays_connected();
+        }
         self.settings.has_offer()
     }
 

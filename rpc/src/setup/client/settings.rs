@@ -8,7 +8,7 @@ use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConnector, GrpcPeer};
 use crate::{
-    dispatch::Channel,
+    dispatch::{BoxFuture, Channel},
     pool::PoolConfig,
     runner::Prefer,
     status::{Result, Status},
@@ -73,9 +73,14 @@ pub(crate) struct LocalServer {
     /// the transport in memory from programs without a server.
     pub(crate) connect_to_self: fn(&Self, Option<&Router>) -> Channel,
     pub(crate) pool: Pool<IrohConnector>,
+    /// Opens a channel of `pool`. A pointer, because only a server needs this type of pool in a page.
+    pub(crate) connect_to_peer: fn(&Pool<IrohConnector>, IrohPeer) -> (Channel, Ready),
     pub(crate) connector: IrohConnector,
     pub(crate) network: NetworkConfig,
 }
+
+/// Connects a channel when it is awaited.
+pub(super) type Ready = BoxFuture<'static, Result<()>>;
 
 /// A parsed target.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -197,16 +202,13 @@ impl Settings {
         (server.endpoint.id() == peer.id()).then(|| (server.connect_to_self)(server, offer))
     }
 
-    /// Returns the pool that the channels of a server share, if they have the default settings.
-    pub(super) fn shared_pool(&self) -> Option<&Pool<IrohConnector>> {
+    /// Returns the server whose pool this channel shares. That requires the default settings.
+    pub(super) fn server_with_pool(&self) -> Option<&LocalServer> {
         let is_default = self.other.is_none()
             && self.pool.is_none()
             && self.liveness.is_none()
             && !self.has_offer();
-        self.server
-            .as_ref()
-            .filter(|_| is_default)
-            .map(|it| &it.pool)
+        self.server.as_ref().filter(|_| is_default)
     }
 
     /// Returns a connector that can reach `peers`.
