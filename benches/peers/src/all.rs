@@ -10,7 +10,6 @@ use std::{
 use crate::{
     Outcome, growth, link,
     one::{Entry, STACKS},
-    plot,
     report::{Report, Row, machine},
     sample::Sample,
     table,
@@ -36,7 +35,7 @@ pub(crate) struct Plan {
 impl Plan {
     fn wants(&self, work: &Work, stack: &Entry) -> bool {
         let is_named = self.only.iter().any(|part| selects(part, work, stack));
-        stack.does(work) && (self.only.is_empty() || is_named)
+        !work.is_main() && stack.does(work) && (self.only.is_empty() || is_named)
     }
 
     /// Checks that each part of `--only` selects something.
@@ -47,7 +46,7 @@ impl Plan {
                     .iter()
                     .any(|stack| stack.does(work) && selects(part, work, stack))
             };
-            WORKS.iter().any(selected)
+            WORKS.iter().filter(|it| !it.is_main()).any(selected)
         };
         match self.only.iter().find(|part| !is_used(part)) {
             Some(part) => Err(format!(
@@ -134,12 +133,16 @@ pub(crate) fn all(plan: &Plan) -> Outcome<()> {
             earlier.with(&report, plan.more).save(&file)?;
         }
     }
-    let report = earlier.with(&report, plan.more);
-    print!("{}", table::tables(&report));
+    print!("{}", table::tables(&earlier.with(&report, plan.more)));
+    if report
+        .works()
+        .iter()
+        .flat_map(|it| &it.stacks)
+        .any(|it| it.failed.is_some())
+    {
+        return Err("a stack has failed; its row has the reason".into());
+    }
     if plan.only.is_empty() {
-        let picture = file.with_extension("svg");
-        plot::plot(&report, &picture)?;
-        eprintln!("the picture is {}", picture.display());
         growth::run()?;
     }
     Ok(())

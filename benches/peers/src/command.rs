@@ -5,24 +5,27 @@ use std::{path::PathBuf, time::Duration};
 use crate::{
     Counter, Outcome,
     all::{self, Plan},
+    apart, calls,
     compare::{self, Candidate},
     far, fleet, growth, link,
     one::{Entry, STACKS, one},
-    pipe, plot, relay,
+    pipe, relay,
     report::Report,
     table,
     work::{WORKS, Work},
 };
 
 const USAGE: &str = "\
+peers calls [--only NAME] [--list] [--rounds N]
+    the main benchmark: `serve` and `connect` in two processes on two cores, gRPC servers under h2load, and the codecs
 peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
           [--json FILE] [--more]
-    runs all stacks, which take turns in each round, for at most 20 minutes unless --rounds is given. PART is a prefix of `WORK STACK` or
-    of `STACK`. FILE (default: peers.json beside the program) is updated after each workload, and without --only the picture is drawn
-    beside it. A later run with the same --json replaces the results that it repeats, or adds its rounds with --more. A run with neither
+    runs the other workloads on all stacks, which take turns in each round, for at most 20 minutes unless --rounds is given. PART is a prefix of `WORK STACK` or
+    of `STACK`. FILE (default: peers.json beside the program) is updated after each workload.
+    A later run with the same --json replaces the results that it repeats, or adds its rounds with --more. A run with neither
     option overwrites the default file. --quick only checks that everything runs: its figures mean nothing
 peers compare WORK [PROGRAM:]STACK.. [--rounds N] [--workers N]
-    compares two or more stacks in turns of 80 ms, which is more exact than `all`. PROGRAM is the path of another build of peers
+    compares two or more stacks in short turns, which is more exact than `all`. PROGRAM is the path of another build of peers
 peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
 peers far [--only LINK] [--list] [--stacks STACK,..] [--seconds N] [--rounds N]
@@ -33,8 +36,6 @@ peers growth
     measures how the costs of nested messages and of routers grow
 peers table FILE
     prints the tables of an earlier run
-peers plot FILE PICTURE
-    draws the same results as an SVG file
 peers list
     prints all workloads and stacks
 peers STACK WORK [--time MS] [--workers N]
@@ -46,12 +47,13 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
     let mut args = args.iter().map(String::as_str);
     let command = args.next().unwrap_or("help");
     match command {
+        "calls" => calls::run(&args.map(str::to_owned).collect::<Vec<_>>()),
         "all" => all::all(&plan(args)?),
         "far" => far::run(&args.collect::<Vec<_>>()),
         // Internal command, which `apart` runs.
         "serve" => find(STACKS, args.next().ok_or(USAGE)?, |it| it.name)?
             .serve
-            .ok_or(USAGE)?(),
+            .ok_or(USAGE)?(args.next() == Some(apart::LAYERS)),
         // Internal command, which `relay` runs.
         "pipe" => pipe::run(&args.collect::<Vec<_>>()),
         "fleet" => fleet::run(&args.map(str::to_owned).collect::<Vec<_>>()),
@@ -64,13 +66,6 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             let file = args.next().ok_or("expected `peers table FILE`")?;
             print!("{}", table::tables(&Report::read(file.as_ref())?));
             Ok(())
-        }
-        "plot" => {
-            let (file, picture) = args
-                .next()
-                .zip(args.next())
-                .ok_or("expected `peers plot FILE PICTURE`")?;
-            plot::plot(&Report::read(file.as_ref())?, picture.as_ref())
         }
         "list" => {
             for stack in STACKS {
@@ -139,7 +134,7 @@ fn comparison<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<()> {
     if candidates.len() < 2 {
         return Err(EXPECTED.into());
     }
-    compare::run(work, &candidates, rounds, workers)
+    compare::run(work, &candidates, rounds, workers).map(drop)
 }
 
 fn plan<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<Plan> {

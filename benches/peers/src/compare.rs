@@ -28,13 +28,14 @@ pub(crate) struct Candidate<'a> {
     pub stack: &'static Entry,
 }
 
-/// Prints the rate and the CPU time of each candidate, and their ratios to the first candidate.
+/// Prints the rate and the CPU time of each candidate, and how the first candidate compares with it.
+/// Returns the samples of each round.
 pub(crate) fn run(
     work: &Work,
     candidates: &[Candidate<'_>],
     rounds: usize,
     workers: usize,
-) -> Outcome<()> {
+) -> Outcome<Vec<Vec<Sample>>> {
     if work.link || matches!(work.kind, Kind::Idle | Kind::Mixed(_)) {
         return Err(format!(
             "{0} cannot run in short turns; use `peers all --only {0}`",
@@ -48,7 +49,7 @@ pub(crate) fn run(
     let rounds = (0..rounds).map(|_| round(work, candidates, workers));
     let rounds = rounds.collect::<Outcome<Vec<_>>>()?;
     println!(
-        "{}: {}; in parentheses relative to the first row",
+        "{}: {}; in parentheses the first row divided by this row",
         work.name, work.about
     );
     let width = candidates
@@ -56,16 +57,17 @@ pub(crate) fn run(
         .map(|it| it.label.len())
         .fold(0, usize::max);
     for (at, Candidate { label, .. }) in candidates.iter().enumerate() {
-        let [(rate, rate_ratio), (cpu, cpu_ratio)] = [Sample::rate, Sample::cpu_us].map(|figure| {
-            let ratios = rounds.iter().map(|it| figure(&it[at]) / figure(&it[0]));
-            let ratios: Vec<_> = ratios.collect();
-            let percent = 100.0 * spread(&ratios);
-            let ratio = format!("{:.2} ±{percent:.0} %", median(ratios));
-            (median(rounds.iter().map(|it| figure(&it[at]))), ratio)
-        });
+        let [(rate, rate_ratio), (cpu, cpu_ratio)] =
+            [Sample::rate, Sample::cpu_rate].map(|figure| {
+                let ratios = rounds.iter().map(|it| figure(&it[0]) / figure(&it[at]));
+                let ratios: Vec<_> = ratios.collect();
+                let percent = 100.0 * spread(&ratios);
+                let ratio = format!("{:5.2} ±{percent:2.0} %", median(ratios));
+                (median(rounds.iter().map(|it| figure(&it[at]))), ratio)
+            });
         let unit = work.unit;
         println!(
-            "  {label:<width$} {rate:>9.0} {unit}/s ({rate_ratio}) {cpu:>9.2} us CPU ({cpu_ratio})"
+            "  {label:<width$} {rate:>9.0} {unit}/s ({rate_ratio}) {cpu:>9.0} per CPU second ({cpu_ratio})"
         );
     }
     let disturbed = rounds
@@ -78,7 +80,7 @@ pub(crate) fn run(
             rounds.len()
         );
     }
-    Ok(())
+    Ok(rounds)
 }
 
 /// Runs the process of a candidate: one turn for each line of its input.
@@ -86,7 +88,11 @@ pub(crate) fn take_turns(stack: &Entry, work: &Work, workers: usize) -> Outcome<
     let prepared = Prepared::new(stack, work, Some(workers))?;
     for line in stdin().lines() {
         line?;
-        writeln!(stdout(), "{}", serde_json::to_string(&prepared.run(TURN)?)?)?;
+        writeln!(
+            stdout(),
+            "{}",
+            serde_json::to_string(&prepared.run(turns(work).0)?)?
+        )?;
     }
     prepared.end();
     Ok(())
@@ -100,13 +106,13 @@ fn round(work: &Work, candidates: &[Candidate<'_>], workers: usize) -> Outcome<V
     let mut processes = processes.collect::<Outcome<Vec<_>>>()?;
     let mut sums = vec![Sample::default(); candidates.len()];
     let mut order: Vec<_> = (0..candidates.len()).collect();
-    for turn in 0..WARM_UP_TURNS + TURNS {
+    for turn in 0..=turns(work).1 {
         for &at in &order {
             let label = candidates[at].label;
             let sample = processes[at]
                 .turn()
                 .map_err(|error| format!("{label}: {error}"))?;
-            if turn >= WARM_UP_TURNS {
+            if turn > 0 {
                 sums[at].add(&sample);
             }
         }
@@ -154,6 +160,11 @@ impl Drop for Process {
 /// Internal option that selects [`take_turns`].
 pub(crate) const IN_TURNS: &str = "--in-turns";
 
-const TURN: Duration = Duration::from_millis(80);
-const WARM_UP_TURNS: usize = 2;
-const TURNS: usize = 12;
+/// Returns the duration of a turn, and the number of turns after the one for the warm-up.
+const fn turns(work: &Work) -> (Duration, usize) {
+    match work.kind {
+        // Each turn of h2load opens its connections again.
+        Kind::H2load { .. } => (Duration::from_millis(600), 2),
+        _ => (Duration::from_millis(160), 6),
+    }
+}

@@ -16,9 +16,13 @@ pub(crate) const HUGE_BYTES: usize = 10 * 1024 * 1024 - 1024;
 
 /// Returns a payload of this size without allocating.
 pub(crate) fn payload(bytes: usize) -> Bytes {
+    all().slice(..bytes.min(HUGE_BYTES))
+}
+
+/// Returns the bytes with which each payload begins.
+pub(crate) fn all() -> &'static Bytes {
     static ALL: OnceLock<Bytes> = OnceLock::new();
     ALL.get_or_init(|| Bytes::from(vec![7; HUGE_BYTES]))
-        .slice(..bytes.min(HUGE_BYTES))
 }
 
 /// Returns a payload of the size that a client has requested.

@@ -1,4 +1,4 @@
-//! `peers growth`: costs that must grow linearly or less.
+//! Costs without a network: those that must grow linearly or less, and those of the codecs.
 
 use std::{hint::black_box, time::Instant};
 
@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use crate::{
     Outcome,
     data::{self, LARGE_BYTES},
+    machine::{Machine, OURS, THEIRS, pb},
     stacks::others,
     table::print_line,
 };
@@ -33,6 +34,51 @@ pub(crate) fn run() -> Outcome<()> {
         };
         let rounds = [(); ROUNDS].map(|()| seconds(1, build) * 1e6 / f64::from(count));
         print_line(&format!("  {count} services"), &rounds);
+    }
+    Ok(())
+}
+
+/// Prints the times for the nested message, relative to prost.
+pub(crate) fn codecs() -> Outcome<()> {
+    let by_prost = || prost::Message::encode_to_vec(black_box(&THEIRS.response));
+    let theirs = by_prost();
+    let from_prost = || <pb::Machine as prost::Message>::decode(black_box(&theirs[..]));
+    THEIRS.check(&from_prost()?)?;
+    println!(
+        "codecs: nested message of {} bytes, time relative to prost",
+        theirs.len()
+    );
+    for codec in [Codec::Protobuf, Codec::Postcard] {
+        let encode = || {
+            // A call also encodes into a buffer that has room.
+            let mut out = BytesMut::with_capacity(theirs.len());
+            black_box(&OURS.response)
+                .encode(codec, &mut out)
+                .map(|()| out)
+        };
+        let encoded = encode()?.freeze();
+        let decode = || Machine::decode(codec, encoded.clone());
+        OURS.check(&decode()?)?;
+        let rounds = [(); 4 * ROUNDS].map(|()| {
+            [
+                seconds(1000, encode),
+                seconds(1000, by_prost),
+                seconds(1000, decode),
+                seconds(1000, from_prost),
+            ]
+        });
+        print_line(
+            &format!("  {codec:?}, encoding"),
+            &rounds.map(|it| it[0] / it[1]),
+        );
+        print_line(
+            &format!("  {codec:?}, decoding"),
+            &rounds.map(|it| it[2] / it[3]),
+        );
+        print_line(
+            &format!("  {codec:?}, both"),
+            &rounds.map(|it| (it[0] + it[2]) / (it[1] + it[3])),
+        );
     }
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! Benchmark of blixard-rpc, other RPC stacks, and raw network connections.
 //!
-//! `stacks` contains one file per stack, and `work` one file per kind of workload. `one` runs a single workload on a single stack. `all`
-//! runs `one` in separate processes, round by round. README.md describes how to run the benchmark and how to read its results.
+//! `stacks` contains one file per stack, and `work` one file per kind of workload. `one` runs a single workload on a single stack. `calls`
+//! and `all` run `one` in separate processes, round by round. README.md describes how to run the benchmark and how to read its results.
 
 mod all;
 mod apart;
+mod calls;
 mod command;
 mod compare;
 mod data;
@@ -13,10 +14,10 @@ mod fleet;
 mod growth;
 mod heartbeats;
 mod link;
+mod machine;
 mod net;
 mod one;
 mod pipe;
-mod plot;
 mod raw;
 mod relay;
 mod report;

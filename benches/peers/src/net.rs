@@ -7,11 +7,11 @@ use std::{
 
 use blixard_rpc::transport::iroh::transport_config;
 use iroh::{
-    Endpoint, EndpointAddr,
+    Endpoint, EndpointAddr, SecretKey,
     endpoint::{Connection, QuicTransportConfig, presets},
 };
 
-use crate::Outcome;
+use crate::{Outcome, tls::client_key};
 
 /// Addresses of a server.
 #[derive(Clone, Copy, Debug)]
@@ -43,11 +43,17 @@ impl Net {
 /// Creates an endpoint with the QUIC settings of blixard-rpc, which raw iroh uses too: enough streams for all calls in flight, large
 /// windows, and segmentation offload.
 pub(crate) async fn endpoint(net: Net, alpn: &[u8]) -> Outcome<Endpoint> {
-    endpoint_with(net, alpn, transport_config()).await
+    endpoint_with(net, alpn, transport_config(), SecretKey::generate()).await
 }
 
-async fn endpoint_with(net: Net, alpn: &[u8], config: QuicTransportConfig) -> Outcome<Endpoint> {
+async fn endpoint_with(
+    net: Net,
+    alpn: &[u8],
+    config: QuicTransportConfig,
+    key: SecretKey,
+) -> Outcome<Endpoint> {
     Ok(Endpoint::builder(presets::Minimal)
+        .secret_key(key)
         .alpns(vec![alpn.to_vec()])
         .transport_config(config)
         .clear_ip_transports()
@@ -95,7 +101,7 @@ impl Quic {
     where
         F: Future<Output = Outcome<()>> + Send + 'static,
     {
-        let server = endpoint_with(net, alpn, config.clone()).await?;
+        let server = endpoint_with(net, alpn, config.clone(), SecretKey::generate()).await?;
         let address = address(net, &server);
         let serve = Arc::new(serve);
         tokio::spawn(async move {
@@ -106,7 +112,7 @@ impl Quic {
         });
         Ok(Self {
             alpn,
-            client: endpoint_with(net, alpn, config).await?,
+            client: endpoint_with(net, alpn, config, client_key()).await?,
             server: address,
         })
     }

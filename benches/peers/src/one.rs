@@ -16,7 +16,7 @@ use crate::{
     stack::Stack,
     stacks::{
         IrohHeaders, IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory,
-        Pair, Tarpc, Tls, Tonic,
+        Pair, Served, Tarpc, Tls, Tonic,
     },
     work::{self, Kind, Round, Work},
 };
@@ -32,43 +32,48 @@ pub(crate) struct Entry {
     streams: bool,
     /// Whether the stack uses a network.
     network: bool,
-    /// Workloads for which the stack is intended. Empty for all workloads.
-    only: &'static [&'static str],
-    /// Runs the server alone, if the stack is also measured in two processes.
-    pub serve: Option<fn() -> Outcome<()>>,
+    /// Workloads for which the stack is intended. `None` for all workloads.
+    only: Option<&'static [&'static str]>,
+    /// Runs the server alone, if the stack is also measured in two processes. Takes whether it has layers.
+    pub serve: Option<fn(bool) -> Outcome<()>>,
     /// Takes the address of a server in another process.
     prepare: fn(Net, Kind, Option<String>) -> BoxFuture<'static, Outcome<Round>>,
 }
 
 /// All stacks, in the order of the tables.
 pub(crate) const STACKS: &[Entry] = &[
-    separable::<OursIroh<0>>("ours-iroh", "blixard-rpc over iroh"),
+    named(separable::<Served<false, true>>(
+        "served-iroh",
+        "blixard-rpc, iroh",
+    )),
+    named(separable::<Served<true, true>>(
+        "served-grpc-tls",
+        "blixard-rpc, gRPC with TLS",
+    )),
+    named(separable::<Served<true, false>>(
+        "served-grpc",
+        "blixard-rpc, gRPC, plain TCP",
+    )),
+    separable::<OursIroh<0>>("ours-iroh", "blixard-rpc over iroh, no pool"),
     Entry {
-        only: &["unary-64"],
+        only: Some(&["unary-64"]),
         ..entry::<OursIroh<99>>(
             "ours-iroh-100",
             "blixard-rpc over iroh, 100 services in the router",
         )
     },
-    Entry {
-        only: &["unary-1", "unary-64", "unary-256"],
-        ..entry::<OursIroh<0, true>>("ours-iroh-pool", "blixard-rpc over iroh, through a pool")
-    },
-    separable::<OursGrpc<false>>("ours-grpc", "blixard-rpc over gRPC, plain TCP"),
-    entry::<OursGrpc<true>>("ours-grpc-tls", "blixard-rpc over gRPC, TLS"),
+    separable::<OursGrpc<false>>("ours-grpc", "blixard-rpc over gRPC, no pool"),
+    entry::<OursGrpc<true>>("ours-grpc-tls", "the same with TLS"),
     Entry {
         network: false,
         ..entry::<OursMemory>("ours-memory", "blixard-rpc in memory")
     },
     Entry {
         streams: false,
-        ..separable::<IrohInline>(
-            "iroh-inline",
-            "raw iroh, coalesced, answered inline: the limit",
-        )
+        ..separable::<IrohInline>("iroh-inline", "raw iroh frames, no RPC")
     },
     Entry {
-        only: &["unary-64", "unary-256"],
+        only: Some(&["unary-64", "unary-256"]),
         ..entry::<IrohHeaders>("iroh-headers", "the same with 24-byte headers")
     },
     Entry {
@@ -77,39 +82,36 @@ pub(crate) const STACKS: &[Entry] = &[
     },
     entry::<IrohStreams<false>>("iroh-streams", "raw iroh, a stream a call"),
     Entry {
-        only: &["items", "collect"],
+        only: Some(&["items", "collect"]),
         ..entry::<IrohStreams<true>>("iroh-owned", "the same with an owned value for each item")
     },
-    entry::<Irpc<false>>("irpc", "irpc over iroh"),
-    entry::<Irpc<true>>(
-        "irpc-tuned",
-        "irpc over iroh, with the settings of QUIC that ours has",
-    ),
+    separable::<Irpc<false>>("irpc", "irpc over iroh"),
+    separable::<Irpc<true>>("irpc-tuned", "irpc with our QUIC settings"),
     separable::<Tonic<false>>("tonic", "tonic, plain TCP"),
-    entry::<Tonic<true>>("tonic-tls", "tonic, TLS"),
+    separable::<Tonic<true>>("tonic-tls", "tonic, TLS"),
     Entry {
-        only: PAIRED,
+        only: Some(PAIRED),
         ..separable::<Pair<Tonic<false>, OursGrpc<false>>>(
             "tonic-to-ours",
             "tonic's client, our server",
         )
     },
     Entry {
-        only: PAIRED,
+        only: Some(PAIRED),
         ..separable::<Pair<OursGrpc<false>, Tonic<false>>>(
             "ours-to-tonic",
             "our client, tonic's server",
         )
     },
     Entry {
-        only: PAIRED_WITH_TLS,
+        only: Some(PAIRED_WITH_TLS),
         ..entry::<Pair<Tonic<true>, OursGrpc<true>>>(
             "tonic-to-ours-tls",
             "tonic's client, our server, TLS",
         )
     },
     Entry {
-        only: PAIRED_WITH_TLS,
+        only: Some(PAIRED_WITH_TLS),
         ..entry::<Pair<OursGrpc<true>, Tonic<true>>>(
             "ours-to-tonic-tls",
             "our client, tonic's server, TLS",
@@ -117,13 +119,23 @@ pub(crate) const STACKS: &[Entry] = &[
     },
     Entry {
         streams: false,
-        ..entry::<Tarpc>("tarpc", "tarpc, plain TCP")
+        ..separable::<Tarpc>("tarpc", "tarpc, plain TCP")
     },
     Entry {
         streams: false,
         ..entry::<Tls>("tls", "raw TLS, coalesced, answered inline")
     },
+    rival("ntex-grpc", "ntex-grpc", |_| {
+        apart::serve_rival("ntex-grpc")
+    }),
+    rival("grpc-cpp", "gRPC C++", |_| apart::serve_rival("grpc-cpp")),
+    rival("pajamax", "pajamax (synchronous, unary)", |_| {
+        apart::serve_rival("pajamax")
+    }),
 ];
+
+/// Stacks that are separate programs.
+pub(crate) const RIVALS: [&str; 3] = ["ntex-grpc", "grpc-cpp", "pajamax"];
 
 /// Workloads of the stacks whose client and server differ.
 const PAIRED: &[&str] = &[
@@ -136,7 +148,6 @@ const PAIRED: &[&str] = &[
     "collect",
     "unary-4",
     "connections-1",
-    "apart-1",
     "apart-4",
 ];
 
@@ -144,6 +155,22 @@ const PAIRED: &[&str] = &[
 const PAIRED_WITH_TLS: &[&str] = &[
     "unary-1", "unary-4", "unary-64", "upload", "download", "items", "collect",
 ];
+
+/// Returns a server of `benches/rivals` with tonic's client.
+const fn rival(name: &'static str, about: &'static str, serve: fn(bool) -> Outcome<()>) -> Entry {
+    Entry {
+        serve: Some(serve),
+        ..named(entry::<Tonic<false>>(name, about))
+    }
+}
+
+/// Restricts a stack to the workloads that name it.
+const fn named(entry: Entry) -> Entry {
+    Entry {
+        only: Some(&[]),
+        ..entry
+    }
+}
 
 const fn separable<S: Stack>(name: &'static str, about: &'static str) -> Entry {
     Entry {
@@ -158,7 +185,7 @@ const fn entry<S: Stack>(name: &'static str, about: &'static str) -> Entry {
         about,
         streams: true,
         network: true,
-        only: &[],
+        only: None,
         serve: None,
         prepare: |net, kind, server| {
             Box::pin(async move {
@@ -175,7 +202,10 @@ const fn entry<S: Stack>(name: &'static str, about: &'static str) -> Entry {
 impl Entry {
     /// Returns whether the stack can run this workload.
     pub(crate) fn does(&self, work: &Work) -> bool {
-        let is_intended = self.only.is_empty() || self.only.contains(&work.name);
+        if work.is_main() {
+            return work.stacks.contains(&self.name);
+        }
+        let is_intended = self.only.is_none_or(|it| it.contains(&work.name));
         if !is_intended
             || work.is_apart() && self.serve.is_none()
             || work.kind.streams() && !self.streams
@@ -246,6 +276,9 @@ impl Prepared {
     /// Starts the stack. Without `workers`, it runs on the current thread.
     pub(crate) fn new(stack: &Entry, work: &Work, workers: Option<usize>) -> Outcome<Self> {
         allow_many_sockets()?;
+        let server = work
+            .workers_apart
+            .map(|it| apart::start(stack.name, it, work.layers));
         let runtime = match workers {
             None => Builder::new_current_thread().enable_all().build()?,
             Some(workers) => Builder::new_multi_thread()
@@ -254,7 +287,6 @@ impl Prepared {
                 .build()?,
         };
         let net = if work.link { Net::LINK } else { Net::LOOPBACK };
-        let server = work.workers_apart.map(|it| apart::start(stack.name, it));
         let round = runtime.block_on((stack.prepare)(net, work.kind, server.transpose()?))?;
         Ok(Self { round, runtime })
     }

@@ -72,7 +72,7 @@ async fn clients_of<S: Stack>(url: &str) -> Outcome<S> {
 
 async fn unary<S: Stack>([relayed, piped]: [&str; 2], plan: &Plan) -> Outcome<()> {
     let kind = Kind::Echo {
-        bytes: SMALL_BYTES,
+        payload: work::Payload::Bytes(SMALL_BYTES),
         connections: 1,
         callers: 64,
     };

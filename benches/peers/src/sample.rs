@@ -48,6 +48,11 @@ impl Sample {
         self.units / self.wall_s
     }
 
+    /// Returns the number of units per second of CPU time.
+    pub(crate) fn cpu_rate(&self) -> f64 {
+        self.units / self.cpu_s
+    }
+
     /// Returns the CPU time per unit in microseconds.
     pub(crate) fn cpu_us(&self) -> f64 {
         self.cpu_s * 1e6 / self.units

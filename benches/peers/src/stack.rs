@@ -22,6 +22,11 @@ pub(crate) trait Stack: Sized + Send + Sync + 'static {
     /// Starts the server.
     fn start(net: Net) -> impl Future<Output = Outcome<Self>> + Send;
 
+    /// Starts the server with authorization and metrics.
+    fn start_layered(_: Net) -> impl Future<Output = Outcome<Self>> + Send {
+        async { Err("the stack does not know its callers".into()) }
+    }
+
     /// Opens a new connection.
     fn connect(&self) -> impl Future<Output = Outcome<Self::Client>> + Send;
 
@@ -42,6 +47,11 @@ const OWN_SERVER: &str = "the stack connects only to its own server";
 pub(crate) trait Client: Clone + Send + Sync + 'static {
     /// Returns the same bytes.
     fn echo(&self, payload: Bytes) -> impl Future<Output = Outcome<Bytes>> + Send;
+
+    /// Sends the nested message, and checks the response.
+    fn start(&self) -> impl Future<Output = Outcome<()>> + Send {
+        async { Err("the stack carries only bytes".into()) }
+    }
 
     /// Uploads the payload. Returns the number of bytes that the server has received.
     fn upload(&self, payload: Bytes) -> impl Future<Output = Outcome<u64>> + Send;

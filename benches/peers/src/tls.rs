@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use iroh::SecretKey;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore, ServerConfig,
@@ -18,11 +19,21 @@ pub(crate) const NAME: &str = "localhost";
 /// Environment variable that passes the secrets to another process, as JSON.
 pub(crate) const VARIABLE: &str = "PEERS_SECRETS";
 
-/// Self-signed certificate and its key, in PEM format.
+/// Returns the key of clients, over iroh and in their certificate.
+pub(crate) fn client_key() -> SecretKey {
+    SecretKey::from_bytes(&[2; 32])
+}
+
+/// Bytes before an Ed25519 key in PKCS #8 (RFC 8410).
+const PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// Self-signed certificates of both ends and their keys, in PEM format.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Secrets {
     pub certificate: String,
     pub key: String,
+    pub client_certificate: String,
+    pub client_key: String,
 }
 
 impl Secrets {
@@ -37,9 +48,14 @@ impl Secrets {
             return Ok(SHARED.get_or_init(|| secrets));
         }
         let signed = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
+        let client = rcgen::KeyPair::try_from([PKCS8, &client_key().to_bytes()].concat())?;
+        let of_client =
+            rcgen::CertificateParams::new(["client".to_owned()])?.self_signed(&client)?;
         Ok(SHARED.get_or_init(|| Self {
             certificate: signed.cert.pem(),
             key: signed.signing_key.serialize_pem(),
+            client_certificate: of_client.pem(),
+            client_key: client.serialize_pem(),
         }))
     }
 

@@ -1,4 +1,4 @@
-//! irpc over iroh, as in its examples: small calls are answered by the task that reads them, and each stream has its own task.
+//! irpc over iroh, as in its examples: small calls are answered by the task that reads them, and each call that waits has its own task.
 //!
 //! This file contains the few lines of irpc-iroh that are needed. The crate itself would enable iroh's port mapping for the whole
 //! workspace. This client takes no lock, while the lazy client of irpc-iroh takes one per call.
@@ -21,11 +21,14 @@ use irpc::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::checks::{Checks, start};
 use crate::{
     Outcome,
     data::{self, SMALL_BYTES},
+    machine::{THEIRS, pb::Machine},
     net::{Net, Quic},
     stack::{Client, Stack},
+    tls::client_key,
 };
 
 #[rpc_requests(message = BenchMessage)]
@@ -49,22 +52,44 @@ pub(crate) enum Bench {
     #[rpc(rx = mpsc::Receiver<Bytes>, tx = mpsc::Sender<Bytes>)]
     #[wrap(PingPong)]
     PingPong(()),
+    #[rpc(tx = oneshot::Sender<Option<Machine>>)]
+    #[wrap(Start)]
+    Start(Machine),
 }
 
 /// irpc with iroh's default QUIC settings, as in its examples, or with those of blixard-rpc.
 pub(crate) struct Irpc<const TUNED: bool>(Quic);
 
-impl<const TUNED: bool> Stack for Irpc<TUNED> {
-    type Client = irpc::Client<Bench>;
-
-    async fn start(net: Net) -> Outcome<Self> {
+impl<const TUNED: bool> Irpc<TUNED> {
+    async fn new(net: Net, checks: Option<&'static Checks>) -> Outcome<Self> {
         let config = if TUNED {
             transport_config()
         } else {
             QuicTransportConfig::default()
         };
-        let quic = Quic::serve_with(net, b"irpc/bench", config, serve).await?;
-        Ok(Self(quic))
+        let quic = Quic::serve_with(net, b"irpc/bench", config, move |it| serve(it, checks));
+        Ok(Self(quic.await?))
+    }
+}
+
+impl<const TUNED: bool> Stack for Irpc<TUNED> {
+    type Client = irpc::Client<Bench>;
+
+    async fn start(net: Net) -> Outcome<Self> {
+        Self::new(net, None).await
+    }
+
+    async fn start_layered(net: Net) -> Outcome<Self> {
+        Self::new(net, Some(Checks::of(client_key().public().as_bytes()))).await
+    }
+
+    fn address(&self) -> Outcome<String> {
+        Ok(serde_json::to_string(&self.0.server)?)
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.0.server = serde_json::from_str(address)?;
+        Ok(())
     }
 
     async fn connect(&self) -> Outcome<Self::Client> {
@@ -72,11 +97,17 @@ impl<const TUNED: bool> Stack for Irpc<TUNED> {
     }
 }
 
-async fn serve(connection: Connection) -> Outcome<()> {
+async fn serve(connection: Connection, checks: Option<&'static Checks>) -> Outcome<()> {
+    let caller = *connection.remote_id().as_bytes();
     loop {
         let (send, mut recv) = connection.accept_bi().await?;
         let request = read_request(&mut recv).await?;
-        handle(Bench::with_remote_channels(request, recv, send)).await;
+        handle(
+            Bench::with_remote_channels(request, recv, send),
+            caller,
+            checks,
+        )
+        .await;
     }
 }
 
@@ -94,11 +125,20 @@ async fn read_request(recv: &mut RecvStream) -> Outcome<Bench> {
     postcard::from_bytes(&buffer).map_err(|error| io::Error::other(error).into())
 }
 
-async fn handle(message: BenchMessage) {
+async fn handle(message: BenchMessage, caller: [u8; 32], checks: Option<&'static Checks>) {
     // A failed response is not an error, because the client may have gone.
     match message {
         BenchMessage::Echo(WithChannels { tx, inner, .. }) => {
             let _ = tx.send(inner.0).await;
+        }
+        BenchMessage::Start(WithChannels { tx, inner, .. }) => {
+            tokio::spawn(async move {
+                let started = match checks {
+                    Some(checks) => checks.run(&caller, start(inner.0, true)).await,
+                    None => Some(start(inner.0, true).await),
+                };
+                tx.send(started).await
+            });
         }
         BenchMessage::Upload(WithChannels { tx, inner, .. }) => {
             let _ = tx.send(inner.0.len() as u64).await;
@@ -138,6 +178,11 @@ async fn handle(message: BenchMessage) {
 impl Client for irpc::Client<Bench> {
     async fn echo(&self, payload: Bytes) -> Outcome<Bytes> {
         Ok(self.rpc(Echo(payload)).await?)
+    }
+
+    async fn start(&self) -> Outcome<()> {
+        let started = self.rpc(Start(THEIRS.request.clone())).await?;
+        THEIRS.check(&started.ok_or("the call was denied")?)
     }
 
     async fn upload(&self, payload: Bytes) -> Outcome<u64> {

@@ -1,5 +1,6 @@
 //! RPC stacks, one file each. Each follows the documentation of its stack.
 
+mod checks;
 mod iroh_headers;
 mod iroh_inline;
 mod iroh_streams;
@@ -11,6 +12,7 @@ mod ours_grpc;
 mod ours_iroh;
 mod ours_memory;
 mod pair;
+mod served;
 mod tarpc;
 mod tls;
 mod tonic;
@@ -26,6 +28,7 @@ pub(crate) use ours_grpc::OursGrpc;
 pub(crate) use ours_iroh::OursIroh;
 pub(crate) use ours_memory::OursMemory;
 pub(crate) use pair::Pair;
+pub(crate) use served::Served;
 pub(crate) use tarpc::Tarpc;
 pub(crate) use tls::Tls;
 pub(crate) use tonic::Tonic;

@@ -1,8 +1,11 @@
 //! The service in blixard-rpc, as an application would write it. All blixard-rpc transports use it.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::LazyLock,
+    time::{Duration, Instant},
+};
 
-use blixard_rpc::{Result, Router, Streaming, iroh_service};
+use blixard_rpc::{Context, Result, Router, Streaming, iroh_service};
 use bytes::Bytes;
 use futures_util::{TryStreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -10,6 +13,7 @@ use tokio::sync::mpsc;
 use crate::{
     Outcome,
     data::{self, CHUNK_BYTES, SMALL_BYTES},
+    machine::{DRY_RUN, Machine, OURS},
     stack::{Client, sum_until},
 };
 
@@ -32,12 +36,20 @@ pub(crate) trait Bench {
     async fn chunks(&self, count: u64) -> Result<Streaming<Bytes>>;
     /// Returns the size of each received chunk.
     async fn pour(&self, chunks: Streaming<Bytes>) -> Result<Streaming<u64>>;
+    /// Waits once, and returns the running machine.
+    async fn start(&self, cx: &Context, machine: Machine) -> Result<Machine>;
 }
 
 /// Implementation of the service.
 pub(crate) struct Answers;
 
 impl Bench for Answers {
+    async fn start(&self, cx: &Context, mut machine: Machine) -> Result<Machine> {
+        machine.running = cx.metadata().get(DRY_RUN).is_none();
+        tokio::task::yield_now().await;
+        Ok(machine)
+    }
+
     async fn echo(&self, payload: Bytes) -> Result<Bytes> {
         Ok(payload)
     }
@@ -84,6 +96,11 @@ pub(crate) fn router() -> Router {
 }
 
 impl Client for BenchClient {
+    async fn start(&self) -> Outcome<()> {
+        static BACKGROUND: LazyLock<Context> = LazyLock::new(Context::background);
+        OURS.check(&Bench::start(self, &BACKGROUND, OURS.request.clone()).await?)
+    }
+
     async fn echo(&self, payload: Bytes) -> Outcome<Bytes> {
         Ok(Bench::echo(self, payload).await?)
     }

@@ -13,8 +13,10 @@ use tarpc::{
     tokio_serde::formats::Bincode,
 };
 
+use super::checks::start;
 use crate::{
     Outcome, data,
+    machine::{THEIRS, pb::Machine},
     net::Net,
     stack::{Client, Stack},
 };
@@ -23,9 +25,12 @@ use crate::{
 mod service {
     use bytes::Bytes;
 
+    use super::Machine;
+
     #[tarpc::service]
     pub(crate) trait Bench {
         async fn echo(payload: Bytes) -> Bytes;
+        async fn start(machine: Machine) -> Machine;
         async fn upload(payload: Bytes) -> u64;
         async fn download(bytes: u64) -> Bytes;
     }
@@ -39,6 +44,10 @@ struct Answers;
 impl Bench for Answers {
     async fn echo(self, _: context::Context, payload: Bytes) -> Bytes {
         payload
+    }
+
+    async fn start(self, _: context::Context, machine: Machine) -> Machine {
+        start(machine, true).await
     }
 
     async fn upload(self, _: context::Context, payload: Bytes) -> u64 {
@@ -71,6 +80,15 @@ impl Stack for Tarpc {
         Ok(Self(peer))
     }
 
+    fn address(&self) -> Outcome<String> {
+        Ok(self.0.to_string())
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.0 = address.parse()?;
+        Ok(())
+    }
+
     async fn connect(&self) -> Outcome<BenchClient> {
         let mut transport = tcp::connect(self.0, Bincode::default);
         transport.config_mut().max_frame_length(usize::MAX);
@@ -84,6 +102,14 @@ impl Stack for Tarpc {
 impl Client for BenchClient {
     async fn echo(&self, payload: Bytes) -> Outcome<Bytes> {
         Ok(self.echo(context::current(), payload).await?)
+    }
+
+    async fn start(&self) -> Outcome<()> {
+        THEIRS.check(
+            &self
+                .start(context::current(), THEIRS.request.clone())
+                .await?,
+        )
     }
 
     async fn upload(&self, payload: Bytes) -> Outcome<u64> {

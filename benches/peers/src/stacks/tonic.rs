@@ -11,6 +11,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use tokio::sync::mpsc;
+use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     Request, Response, Status, Streaming,
@@ -20,32 +21,28 @@ use tonic::{
     },
 };
 
-use self::pb::{Count, Payload, bench_client::BenchClient, bench_server::BenchServer};
+use super::checks::{Checks, start};
 use crate::{
     Outcome,
     data::{self, CHUNK_BYTES, HUGE_BYTES, SMALL_BYTES},
+    machine::{
+        DRY_RUN, THEIRS,
+        pb::{self, Count, Machine, Payload, bench_client::BenchClient, bench_server::BenchServer},
+    },
     net::Net,
     stack::{Client, Stack, sum_until},
     tls::{NAME, Secrets},
 };
-
-#[allow(
-    clippy::all,
-    clippy::use_self,
-    unnameable_types,
-    unreachable_pub,
-    unused_qualifications,
-    reason = "generated code"
-)]
-mod pb {
-    tonic::include_proto!("bench.v1");
-}
 
 pub(crate) struct Tonic<const TLS: bool>(Endpoint);
 
 impl<const TLS: bool> Tonic<TLS> {
     /// Starts the server, with this HTTP/2 window for each stream instead of the default.
     pub(crate) fn with_window(net: Net, window_bytes: Option<u32>) -> Outcome<Self> {
+        Self::new(net, window_bytes, None)
+    }
+
+    fn new(net: Net, window_bytes: Option<u32>, checks: Option<&'static Checks>) -> Outcome<Self> {
         let secrets = Secrets::shared()?;
         let incoming = TcpIncoming::bind(net.bind())?.with_nodelay(Some(true));
         let peer = net.seen(incoming.local_addr()?);
@@ -56,9 +53,13 @@ impl<const TLS: bool> Tonic<TLS> {
             .initial_connection_window_size(window_bytes.map(|it| 2 * it));
         if TLS {
             let identity = Identity::from_pem(&secrets.certificate, &secrets.key);
-            server = server.tls_config(ServerTlsConfig::new().identity(identity))?;
+            let mut tls = ServerTlsConfig::new().identity(identity);
+            if checks.is_some() {
+                tls = tls.client_ca_root(Certificate::from_pem(&secrets.client_certificate));
+            }
+            server = server.tls_config(tls)?;
         }
-        let service = BenchServer::new(Answers).max_decoding_message_size(MAX_BYTES);
+        let service = BenchServer::new(Answers(checks)).max_decoding_message_size(MAX_BYTES);
         let server = server.add_service(service);
         tokio::spawn(server.serve_with_incoming(incoming));
         let scheme = if TLS { "https" } else { "http" };
@@ -70,8 +71,13 @@ impl<const TLS: bool> Tonic<TLS> {
         if !TLS {
             return Ok(Self(endpoint));
         }
-        let authority = Certificate::from_pem(&Secrets::shared()?.certificate);
-        let tls = ClientTlsConfig::new().ca_certificate(authority);
+        let secrets = Secrets::shared()?;
+        let tls = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(&secrets.certificate))
+            .identity(Identity::from_pem(
+                &secrets.client_certificate,
+                &secrets.client_key,
+            ));
         Ok(Self(endpoint.tls_config(tls.domain_name(NAME))?))
     }
 }
@@ -81,6 +87,12 @@ impl<const TLS: bool> Stack for Tonic<TLS> {
 
     async fn start(net: Net) -> Outcome<Self> {
         Self::with_window(net, None)
+    }
+
+    async fn start_layered(net: Net) -> Outcome<Self> {
+        let client =
+            CertificateDer::from_pem_slice(Secrets::shared()?.client_certificate.as_ref())?;
+        Self::new(net, None, Some(Checks::of(&client)))
     }
 
     fn address(&self) -> Outcome<String> {
@@ -98,7 +110,7 @@ impl<const TLS: bool> Stack for Tonic<TLS> {
     }
 }
 
-struct Answers;
+struct Answers(Option<&'static Checks>);
 
 type Items = Pin<Box<dyn Stream<Item = Result<Payload, Status>> + Send>>;
 
@@ -111,6 +123,19 @@ impl pb::bench_server::Bench for Answers {
 
     async fn echo(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         Ok(Response::new(request.into_inner()))
+    }
+
+    async fn start(&self, request: Request<Machine>) -> Result<Response<Machine>, Status> {
+        let running = !request.metadata().contains_key(DRY_RUN);
+        let Some(checks) = self.0 else {
+            return Ok(Response::new(start(request.into_inner(), running).await));
+        };
+        let denied = || Status::permission_denied("the caller has no role");
+        let chain = request.peer_certs().ok_or_else(denied)?;
+        let started = checks
+            .run(&chain[0], start(request.into_inner(), running))
+            .await;
+        started.map(Response::new).ok_or_else(denied)
     }
 
     async fn upload(&self, request: Request<Payload>) -> Result<Response<Count>, Status> {
@@ -190,6 +215,16 @@ impl Client for TonicClient {
             .await?
             .into_inner()
             .data)
+    }
+
+    async fn start(&self) -> Outcome<()> {
+        THEIRS.check(
+            self.0
+                .clone()
+                .start(THEIRS.request.clone())
+                .await?
+                .get_ref(),
+        )
     }
 
     async fn upload(&self, data: Bytes) -> Outcome<u64> {

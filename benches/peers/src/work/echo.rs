@@ -14,10 +14,32 @@ use crate::{
     stack::{Client, Stack},
 };
 
-/// Prepares echo calls with the given payload size, number of connections and number of callers per connection.
+/// Content of requests and responses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Payload {
+    /// This number of bytes, which the handler returns at once.
+    Bytes(usize),
+    /// The message of [`crate::machine`], whose handler waits once.
+    Nested,
+}
+
+impl Payload {
+    /// Makes a call, and checks its response.
+    pub(super) async fn call(self, client: impl Client) -> Outcome<()> {
+        let Self::Bytes(bytes) = self else {
+            return client.start().await;
+        };
+        if client.echo(data::payload(bytes)).await? != data::all()[..bytes] {
+            return Err("the response has other bytes".into());
+        }
+        Ok(())
+    }
+}
+
+/// Prepares echo calls with the given payload, number of connections and number of callers per connection.
 pub(crate) async fn prepare<S: Stack>(
     stack: S,
-    bytes: usize,
+    payload: Payload,
     connections: usize,
     callers: usize,
 ) -> Outcome<Round> {
@@ -32,23 +54,11 @@ pub(crate) async fn prepare<S: Stack>(
         .take(connections * callers)
         .cloned()
         .collect();
-    let payload = data::payload(bytes);
-    let call = move |client: S::Client| {
-        let payload = payload.clone();
-        async move {
-            let answer = client.echo(payload).await?;
-            if answer.len() == bytes {
-                Ok(())
-            } else {
-                Err(format!("received {} of {bytes} bytes", answer.len()).into())
-            }
-        }
-    };
     let stack = Arc::new(stack);
     Ok(Box::new(move |time| {
-        let (stack, clients, call) = (Arc::clone(&stack), clients.clone(), call.clone());
+        let (stack, clients) = (Arc::clone(&stack), clients.clone());
         Box::pin(async move {
-            let sample = drive(clients, call, 1.0, time).await;
+            let sample = drive(clients, move |it| payload.call(it), 1.0, time).await;
             drop(stack);
             sample
         })

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod echo;
+mod h2load;
 mod idle;
 mod mixed;
 mod set_up;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+pub(crate) use self::echo::Payload;
 use crate::{Outcome, data::SMALL_BYTES, sample::Sample, stack::Stack};
 
 /// Workload that can be selected.
@@ -28,6 +30,10 @@ pub(crate) struct Work {
     pub link: bool,
     /// Workers of each process, if client and server are separate processes.
     pub workers_apart: Option<usize>,
+    /// Whether the server has authorization and metrics.
+    pub layers: bool,
+    /// Stacks, if the workload belongs to the main benchmark. The first is compared with the others.
+    pub stacks: &'static [&'static str],
     /// Kind of the workload.
     pub kind: Kind,
 }
@@ -35,9 +41,15 @@ pub(crate) struct Work {
 /// Kind of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Echo calls with the given payload size, number of connections and number of callers per connection.
+    /// Echo calls with the given payload, number of connections and number of callers per connection.
     Echo {
-        bytes: usize,
+        payload: Payload,
+        connections: usize,
+        callers: usize,
+    },
+    /// The same with h2load as the client. Only the CPU time of the server counts.
+    H2load {
+        payload: Payload,
         connections: usize,
         callers: usize,
     },
@@ -77,6 +89,11 @@ impl Kind {
 }
 
 impl Work {
+    /// Returns whether the workload belongs to `peers calls` instead of `peers all`.
+    pub(crate) const fn is_main(&self) -> bool {
+        !self.stacks.is_empty()
+    }
+
     pub(crate) const fn is_apart(&self) -> bool {
         self.workers_apart.is_some()
     }
@@ -90,24 +107,33 @@ impl Work {
 /// All workloads, in the order of the tables.
 #[rustfmt::skip]
 pub(crate) const WORKS: &[Work] = &[
-    echo("unary-1", "64-byte echo, 1 in flight", SMALL_BYTES, 1, 1),
-    echo("unary-4", "64-byte echo, 4 in flight", SMALL_BYTES, 1, 4),
+    Work { layers: true, ..main(AUTHENTICATED, echo("nested-layers", "nested message, layers, 64 in flight", NESTED, 1, 64)) },
+    main(TYPED, echo("nested-64", "nested message, 64 in flight", NESTED, 1, 64)),
+    main(TYPED, echo("nested-1", "nested message, 1 in flight", NESTED, 1, 1)),
+    main(WITH_RAW, echo("echo-64", "64-byte echo, 64 in flight", SMALL, 1, 64)),
+    main(&["served-iroh", "ours-iroh", "iroh-inline"], echo("echo-1024", "64-byte echo, 1,024 in flight", SMALL, 1, 1024)),
+    main(AUTHENTICATED, work("large", "1 MiB upload, 8 in flight", "MiB", Kind::Upload { callers: 8 })),
+    h2load("h2load-1x64", "h2load, echo, 1 x 64 in flight", SMALL, 1, 64),
+    h2load("h2load-50x20", "h2load, echo, 50 x 20 in flight", SMALL, 50, 20),
+    h2load("h2load-50x1", "h2load, echo, 50 x 1 in flight", SMALL, 50, 1),
+    h2load("h2load-nested", "h2load, nested, 50 x 20 in flight", NESTED, 50, 20),
+    echo("unary-1", "64-byte echo, 1 in flight", SMALL, 1, 1),
+    echo("unary-4", "64-byte echo, 4 in flight", SMALL, 1, 4),
     UNARY_64,
-    echo("unary-256", "64-byte echo, 256 in flight", SMALL_BYTES, 1, 256),
-    echo("unary-1024", "64-byte echo, 1024 in flight", SMALL_BYTES, 1, 1024),
-    echo("unary-4k", "4 KiB echo, 64 in flight", 4096, 1, 64),
+    echo("unary-256", "64-byte echo, 256 in flight", SMALL, 1, 256),
+    echo("unary-1024", "64-byte echo, 1024 in flight", SMALL, 1, 1024),
+    echo("unary-4k", "4 KiB echo, 64 in flight", Payload::Bytes(4096), 1, 64),
     work("upload", "1 MiB upload, 8 in flight", "MiB", Kind::Upload { callers: 8 }),
     work("download", "1 MiB download, 8 in flight", "MiB", Kind::Download { callers: 8 }),
     work("items", "server streaming of 64-byte items", "items", Kind::Items),
     work("collect", "client streaming of 64-byte items", "items", Kind::Collect),
     work("ping-pong", "64-byte items to and fro on one stream", "turns", Kind::PingPong),
-    echo("clients-16", "64-byte echo, 16 clients on one connection", SMALL_BYTES, 1, 16),
-    echo("connections-1", "64-byte echo, 1 connection, 8 in flight", SMALL_BYTES, 1, 8),
-    echo("connections-10", "64-byte echo, 10 connections, 8 in flight on each", SMALL_BYTES, 10, 8),
-    echo("connections-100", "64-byte echo, 100 connections, 8 in flight on each", SMALL_BYTES, 100, 8),
-    apart(1, echo("apart-1", "2 processes with 1 worker each: 64 in flight", SMALL_BYTES, 1, 64)),
-    apart(4, echo("apart-4", "2 processes with 4 workers each: 64 in flight", SMALL_BYTES, 1, 64)),
-    apart(4, echo("apart-4-connections", "the same with 10 connections, 8 in flight on each", SMALL_BYTES, 10, 8)),
+    echo("clients-16", "64-byte echo, 16 clients on one connection", SMALL, 1, 16),
+    echo("connections-1", "64-byte echo, 1 connection, 8 in flight", SMALL, 1, 8),
+    echo("connections-10", "64-byte echo, 10 connections, 8 in flight on each", SMALL, 10, 8),
+    echo("connections-100", "64-byte echo, 100 connections, 8 in flight on each", SMALL, 100, 8),
+    apart(4, echo("apart-4", "2 processes with 4 workers each: 64 in flight", SMALL, 1, 64)),
+    apart(4, echo("apart-4-connections", "the same with 10 connections, 8 in flight on each", SMALL, 10, 8)),
     work("set-up", "connect and call once", "connections", Kind::SetUp),
     work("idle", "1000 idle connections", "connections", Kind::Idle),
     SMALL_ALONE,
@@ -130,7 +156,24 @@ pub(crate) const WORKS: &[Work] = &[
     },
 ];
 
-const UNARY_64: Work = echo("unary-64", "64-byte echo, 64 in flight", SMALL_BYTES, 1, 64);
+const SMALL: Payload = Payload::Bytes(SMALL_BYTES);
+const NESTED: Payload = Payload::Nested;
+
+const WITH_RAW: &[&str] = &[
+    "served-iroh",
+    "served-grpc-tls",
+    "irpc",
+    "tonic-tls",
+    "served-grpc",
+    "tonic",
+    "tarpc",
+    "ours-iroh",
+    "iroh-inline",
+];
+const TYPED: &[&str] = WITH_RAW.split_at(8).0;
+const AUTHENTICATED: &[&str] = WITH_RAW.split_at(4).0;
+
+const UNARY_64: Work = echo("unary-64", "64-byte echo, 64 in flight", SMALL, 1, 64);
 const SMALL_ALONE: Work = Work {
     times: 5,
     ..work(
@@ -144,12 +187,12 @@ const SMALL_ALONE: Work = Work {
 const fn echo(
     name: &'static str,
     about: &'static str,
-    bytes: usize,
+    payload: Payload,
     connections: usize,
     callers: usize,
 ) -> Work {
     let kind = Kind::Echo {
-        bytes,
+        payload,
         connections,
         callers,
     };
@@ -164,7 +207,35 @@ const fn work(name: &'static str, about: &'static str, unit: &'static str, kind:
         times: 1,
         link: false,
         workers_apart: None,
+        layers: false,
+        stacks: &[],
         kind,
+    }
+}
+
+const fn h2load(
+    name: &'static str,
+    about: &'static str,
+    payload: Payload,
+    connections: usize,
+    callers: usize,
+) -> Work {
+    let kind = Kind::H2load {
+        payload,
+        connections,
+        callers,
+    };
+    main(
+        &["served-grpc", "tonic", "ntex-grpc", "grpc-cpp", "pajamax"],
+        work(name, about, "calls", kind),
+    )
+}
+
+/// Returns a workload of the main benchmark.
+const fn main(stacks: &'static [&'static str], work: Work) -> Work {
+    Work {
+        stacks,
+        ..apart(1, work)
     }
 }
 
@@ -195,10 +266,15 @@ pub(crate) type Round = Box<dyn Fn(Duration) -> BoxFuture<'static, Outcome<Sampl
 pub(crate) async fn prepare<S: Stack>(stack: S, kind: Kind) -> Outcome<Round> {
     match kind {
         Kind::Echo {
-            bytes,
+            payload,
             connections,
             callers,
-        } => echo::prepare(stack, bytes, connections, callers).await,
+        } => echo::prepare(stack, payload, connections, callers).await,
+        Kind::H2load {
+            payload,
+            connections,
+            callers,
+        } => h2load::prepare(stack, payload, connections, callers).await,
         Kind::Upload { callers } => bulk::prepare(stack, bulk::Way::Up, callers).await,
         Kind::Download { callers } => bulk::prepare(stack, bulk::Way::Down, callers).await,
         Kind::Items | Kind::Collect | Kind::PingPong => streams::prepare(stack, kind).await,

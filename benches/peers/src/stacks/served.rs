@@ -1,0 +1,111 @@
+//! blixard-rpc as programs use it: `serve` and `connect` with their defaults.
+
+use blixard_rpc::{
+    Peer, Router, connect,
+    middleware::{Measure, Trace},
+    observe::Metrics,
+    serve,
+    setup::Serving,
+    transport::grpc::{ClientTls, GrpcServer, ServerTls},
+};
+use blixard_services::auth::{Access, Peers, Policy, Role};
+
+use super::ours::{BenchClient, router};
+use crate::{
+    Outcome,
+    machine::START,
+    net::Net,
+    stack::Stack,
+    tls::{NAME, Secrets, client_key},
+};
+
+pub(crate) struct Served<const GRPC: bool, const TLS: bool> {
+    target: String,
+    _server: Serving,
+}
+
+impl<const GRPC: bool, const TLS: bool> Served<GRPC, TLS> {
+    async fn new(net: Net, router: Router, tls: ServerTls) -> Outcome<Self> {
+        let server = serve(router);
+        let server = match (GRPC, TLS) {
+            (false, _) => server.bind(net.bind()),
+            (true, false) => server.without_iroh().grpc(net.bind()),
+            (true, true) => server
+                .without_iroh()
+                .grpc_with(net.bind(), |it| GrpcServer::new(it).tls(tls)),
+        };
+        let server = server.spawn().await?;
+        Ok(Self {
+            target: server.grpc_url().unwrap_or_else(|| server.ticket()),
+            _server: server,
+        })
+    }
+}
+
+impl<const GRPC: bool, const TLS: bool> Stack for Served<GRPC, TLS> {
+    type Client = BenchClient;
+
+    async fn start(net: Net) -> Outcome<Self> {
+        let Secrets {
+            certificate, key, ..
+        } = Secrets::shared()?;
+        Self::new(
+            net,
+            router(),
+            ServerTls::new(certificate.as_ref(), key.as_ref())?,
+        )
+        .await
+    }
+
+    async fn start_layered(net: Net) -> Outcome<Self> {
+        let client = Peer::from(client_key().public());
+        let peers = format!("[peers.client]\nkey = '{client}'\nroles = ['operator']");
+        let policy = Policy::new().needs(START, Role::Operator);
+        let router = router()
+            .layer(Access::new(Peers::parse(&peers, "peers.toml")?, policy))
+            .layer(Trace::server())
+            .layer(Measure::server(&Metrics::new()));
+        let Secrets {
+            certificate,
+            key,
+            client_certificate,
+            ..
+        } = Secrets::shared()?;
+        let tls = ServerTls::mutual(
+            certificate.as_ref(),
+            key.as_ref(),
+            client_certificate.as_ref(),
+        )?;
+        Self::new(net, router, tls).await
+    }
+
+    fn address(&self) -> Outcome<String> {
+        Ok(self.target.clone())
+    }
+
+    fn redirect(&mut self, address: &str) -> Outcome<()> {
+        self.target = address.to_owned();
+        Ok(())
+    }
+
+    async fn connect(&self) -> Outcome<BenchClient> {
+        let mut channel = connect(&self.target);
+        if !GRPC {
+            channel = channel.key(client_key());
+        } else if TLS {
+            let Secrets {
+                certificate,
+                client_certificate,
+                client_key,
+                ..
+            } = Secrets::shared()?;
+            let tls = ClientTls::mutual(
+                certificate.as_ref(),
+                client_certificate.as_ref(),
+                client_key.as_ref(),
+            )?;
+            channel = channel.tls(tls.server_name(NAME)?);
+        }
+        Ok(BenchClient::new(channel.await?))
+    }
+}
