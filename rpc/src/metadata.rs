@@ -65,9 +65,14 @@ impl Metadata {
     /// Sets the number of previous attempts of this call, under the key of the [gRPC retry
     /// design](https://github.com/grpc/proposal/blob/master/A6-client-retries.md). Applications cannot set this key.
     pub(crate) fn set_previous_attempts(&mut self, attempts_before: u32) {
-        self.remove(PREVIOUS_ATTEMPTS);
-        let value = attempts_before.to_string().into();
-        self.entries_mut().push((PREVIOUS_ATTEMPTS.into(), value));
+        self.set(PREVIOUS_ATTEMPTS, attempts_before.to_string().into());
+    }
+
+    /// Replaces the values of a key. The caller guarantees that key and value are valid.
+    #[inline]
+    pub(crate) fn set(&mut self, key: &'static str, value: Bytes) {
+        self.remove(key);
+        self.entries_mut().push((key.into(), value));
     }
 
     /// Adds a text value to `key`.

@@ -293,8 +293,10 @@ impl MethodDescriptor {
 
     /// Returns the name of the method, such as `Greet`.
     #[must_use]
+    #[inline]
     pub fn name(&self) -> &'static str {
-        self.path.rsplit('/').next().unwrap_or(self.path)
+        let slash = self.path.bytes().rposition(|byte| byte == b'/');
+        &self.path[slash.map_or(0, |at| at + 1)..]
     }
 }
 

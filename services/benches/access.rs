@@ -1,6 +1,7 @@
 //! Makes small calls in memory with and without [`Access`], so that callgrind can count the instructions of the layer.
 //!
-//! `bash .ci/instructions access 1` prints the difference. The method is that of `rpc/benches/path`.
+//! `bash .ci/instructions access 1` prints the difference, and `layers 1` also adds `Trace` and `Measure`.
+//! The method is that of `rpc/benches/path`.
 
 use std::error::Error;
 
@@ -8,6 +9,8 @@ use blixard_rpc::{
     Channel, Dispatch, Memory, Peer, Result, Router,
     call::{Request, Response},
     iroh_service,
+    middleware::{Measure, Trace},
+    observe::Metrics,
 };
 use blixard_services::auth::{Access, Peers, Policy, Role};
 use bytes::Bytes;
@@ -38,18 +41,23 @@ impl Dispatch for FromPeer {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let (has_layer, calls) = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let (way, calls) = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         // `cargo bench` and `cargo test --benches` only check that the program runs.
-        ["--bench" | "--test", ..] | [] => (true, 1000),
-        [way @ ("access" | "memory"), "1", calls] => (way == "access", calls.parse()?),
-        _ => return Err("access access|memory 1 CALLS".into()),
+        ["--bench" | "--test", ..] | [] => ("layers", 1000),
+        [way @ ("access" | "layers" | "memory"), "1", calls] => (way, calls.parse()?),
+        _ => return Err("access access|layers|memory 1 CALLS".into()),
     };
     let mut router = Router::new().add(BenchServer::new(Answers));
-    if has_layer {
+    if way != "memory" {
         let key = "07".repeat(32);
         let peers = format!("[peers.ada]\nkey = '{key}'\nroles = ['viewer']");
         let policy = Policy::new().needs("/bench.v1.Bench/Echo", Role::Viewer);
         router = router.layer(Access::new(Peers::parse(&peers, "peers.toml")?, policy));
+    }
+    if way == "layers" {
+        router = router
+            .layer(Trace::server())
+            .layer(Measure::server(&Metrics::new()));
     }
     let client = BenchClient::new(Channel::new(Memory::new(FromPeer(router))));
     for _ in 0..calls {

@@ -4,12 +4,12 @@ use std::{any::Any, fmt, sync::Arc};
 
 /// Values that accompany a request within the process, at most one visible for each type. Transports do not send them.
 #[derive(Clone, Default)]
-pub(crate) struct Extensions(Option<Arc<Entry>>);
+pub(crate) struct Extensions(Option<Arc<Entry<dyn Any + Send + Sync>>>);
 
 /// The value that was added last, and the values before it.
-struct Entry {
-    value: Box<dyn Any + Send + Sync>,
+struct Entry<T: ?Sized> {
     before: Extensions,
+    value: T,
 }
 
 impl Extensions {
@@ -20,7 +20,6 @@ impl Extensions {
     /// Adds a value, which hides an earlier value of the same type.
     pub(crate) fn insert<T: Any + Send + Sync>(&mut self, value: T) {
         let before = std::mem::take(self);
-        let value = Box::new(value);
         *self = Self(Some(Arc::new(Entry { value, before })));
     }
 

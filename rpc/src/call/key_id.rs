@@ -26,6 +26,7 @@ pub enum KeyId {
 
 impl KeyId {
     /// Returns the ids of the keys that a peer has proved. If several of them have an entry somewhere, the first one takes precedence.
+    #[inline]
     pub fn of(peer: &Peer) -> impl Iterator<Item = Self> {
         let hash = peer.certificate().and_then(|it| it.public_key_sha256());
         let ids = [

@@ -142,11 +142,9 @@ impl<D: Dispatch> Dispatch for Limited<D> {
             .limit
             .acquire(&request.method, deadline, recall)
             .await?;
-        observe(
-            Running(Some(place)),
-            deadline,
-            pin!(self.inner.dispatch(request)),
-        )
+        observe(Running(Some(place)), deadline, || {
+            self.inner.dispatch(request)
+        })
         .await
     }
 

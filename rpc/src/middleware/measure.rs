@@ -1,10 +1,10 @@
 //! [`Measure`]: records all calls in a [`Metrics`], until their streams end.
 
-use std::{pin::pin, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     layer::as_inner,
-    observer::{Observer, count, observe},
+    observer::{Observer, counted, observe},
 };
 use crate::{
     call::{Request, Response},
@@ -64,21 +64,32 @@ pub struct Measured<D> {
 }
 
 impl<D: Dispatch> Dispatch for Measured<D> {
-    async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        let side = self.measure.side;
-        let method = self.measure.metrics.of(side, request.method.descriptor());
-        method.begin();
-        let call_metrics = CallMetrics {
-            method: Arc::clone(&method),
-            side,
-            began: Instant::now(),
-        };
-        request.body = count(request.body, move |bytes| match side {
-            Side::Client => method.sent(bytes),
-            Side::Server => method.received(bytes),
-        });
-        let deadline = request.deadline;
-        observe(call_metrics, deadline, pin!(self.inner.dispatch(request))).await
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an async fn stores the request twice"
+    )]
+    fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
+        async move {
+            let side = self.measure.side;
+            let method = self.measure.metrics.of(side, request.method.descriptor());
+            method.begin();
+            let count = move |method: &MethodMetrics, bytes| match side {
+                Side::Client => method.sent(bytes),
+                Side::Server => method.received(bytes),
+            };
+            if let Some(message) = request.body.as_one() {
+                count(&method, message.len());
+            } else if request.body.is_stream() {
+                let method = Arc::clone(&method);
+                request.body = counted(request.body, move |bytes| count(&method, bytes));
+            }
+            let call = CallMetrics {
+                method,
+                side,
+                began: Instant::now(),
+            };
+            observe(call, request.deadline, || self.inner.dispatch(request)).await
+        }
     }
 
     as_inner!();

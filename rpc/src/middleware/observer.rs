@@ -1,12 +1,13 @@
 //! [`Observer`]: receives the messages and the end of a call. [`observe`] covers the future of the call and then its response stream.
 
 use std::{
-    future::poll_fn,
+    mem,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
+use pin_project_lite::pin_project;
 
 use crate::{
     call::{Batch, Body, BodyStream, Response},
@@ -33,50 +34,64 @@ pub(super) trait Observer: Send + Unpin + 'static {
 }
 
 /// Runs `call` with an observer, which stays with the response stream until the stream ends.
-///
-/// # Errors
-/// Returns the error of `call`.
-pub(super) async fn observe<F: Observer>(
+#[inline]
+pub(super) fn observe<F: Observer, C>(
     observer: F,
     deadline: Option<Instant>,
-    mut call: Pin<&mut impl Future<Output = Result<Response>>>,
-) -> Result<Response> {
-    let mut guard = Guard {
+    call: impl FnOnce() -> C,
+) -> Observed<F, C> {
+    let guard = Guard {
         observer: Some(observer),
         deadline,
     };
-    let result = poll_fn(|cx| guard.step(|| call.as_mut().poll(cx))).await;
-    let mut response = match result {
-        Ok(response) => response,
-        Err(status) => {
-            guard.end(status.code());
-            return Err(status);
-        }
-    };
-    if response.body.is_stream() {
-        response.body = Body::stream(ObservedBody {
-            body: response.body,
-            guard,
-        });
-    } else {
-        if let Some(message) = response.body.as_one() {
-            guard.message(message.len());
-        }
-        guard.end(Code::Ok);
+    // The guard also reports a panic of `call`.
+    Observed {
+        call: call(),
+        guard,
     }
-    Ok(response)
 }
 
-/// Wraps a body so that `counted` receives the size of each message.
-pub(super) fn count(body: Body, counted: impl Fn(usize) + Send + Unpin + 'static) -> Body {
-    if let Some(message) = body.as_one() {
-        counted(message.len());
+pin_project! {
+    // An `async fn` would store the observer and the call twice.
+    pub(super) struct Observed<F: Observer, C> {
+        guard: Guard<F>,
+        #[pin]
+        call: C,
     }
-    if body.is_stream() {
-        Body::stream(Counted { body, counted })
-    } else {
-        body
+}
+
+impl<F: Observer, C: Future<Output = Result<Response>>> Future for Observed<F, C> {
+    type Output = Result<Response>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        let (guard, call) = (this.guard, this.call);
+        let mut result = ready!(guard.step(|| call.poll(cx)));
+        match &mut result {
+            Err(status) => guard.end(status.code()),
+            Ok(response) if response.body.is_stream() => {
+                response.body = Body::stream(ObservedBody {
+                    body: mem::replace(&mut response.body, Body::empty()),
+                    guard: Guard {
+                        observer: guard.observer.take(),
+                        deadline: guard.deadline,
+                    },
+                });
+            }
+            Ok(response) => {
+                if let Some(message) = response.body.as_one() {
+                    guard.message(message.len());
+                }
+                guard.end(Code::Ok);
+            }
+        }
+        Poll::Ready(result)
     }
+}
+
+/// Wraps a stream so that `counted` receives the size of each message.
+pub(super) fn counted(body: Body, counted: impl Fn(usize) + Send + Unpin + 'static) -> Body {
+    Body::stream(Counted { body, counted })
 }
 
 /// Reports the end of the call to the observer when dropped, unless the end was already reported.

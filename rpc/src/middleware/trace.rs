@@ -1,7 +1,5 @@
 //! [`Trace`]: creates a span for each call and propagates the W3C trace context. No other module creates spans.
 
-use std::pin::pin;
-
 use tracing::{Span, field};
 
 use super::{
@@ -78,9 +76,15 @@ impl Trace {
         );
         let parent = TraceContext::extract(&request.metadata);
         let sampled = !span.is_disabled();
-        let trace = telemetry::start(&span, side, request).unwrap_or_else(|| {
-            TraceContext::extract_or_generate(&mut request.metadata, sampled).child()
-        });
+        let trace = sampled
+            .then(|| telemetry::start(&span, side, request))
+            .flatten()
+            .or_else(|| parent.map(TraceContext::child))
+            .unwrap_or_else(|| {
+                // The state belongs to a trace that was not valid.
+                request.metadata.remove(names::TRACESTATE);
+                TraceContext::generate(sampled)
+            });
         trace.inject(&mut request.metadata);
         // The trace is omitted if the metadata would exceed its limit, so that tracing never causes a call to be rejected.
         if parent.is_none() && !request.sizes.allow(&request.metadata) {
@@ -130,15 +134,19 @@ pub struct Traced<D> {
 }
 
 impl<D: Dispatch> Dispatch for Traced<D> {
-    async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        let span = self.trace.open(&mut request);
-        let deadline = request.deadline;
-        observe(
-            InSpan(span, self.trace.side),
-            deadline,
-            pin!(self.inner.dispatch(request)),
-        )
-        .await
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an async fn stores the request twice"
+    )]
+    fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
+        async move {
+            let span = self.trace.open(&mut request);
+            let deadline = request.deadline;
+            observe(InSpan(span, self.trace.side), deadline, || {
+                self.inner.dispatch(request)
+            })
+            .await
+        }
     }
 
     as_inner!();
@@ -153,6 +161,8 @@ impl Observer for InSpan {
 
     fn end(&mut self, code: Code) {
         self.0.record("code", code.name());
-        telemetry::end(&self.0, self.1, code);
+        if !self.0.is_disabled() {
+            telemetry::end(&self.0, self.1, code);
+        }
     }
 }

@@ -116,7 +116,7 @@ impl MethodMetrics {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
         self.ended[code as usize].fetch_add(1, Ordering::Relaxed);
         let seconds = took.as_secs_f64();
-        let bucket = BUCKETS.partition_point(|(le, _)| *le < seconds);
+        let bucket = BUCKETS.iter().take_while(|(le, _)| *le < seconds).count();
         self.durations[bucket].fetch_add(1, Ordering::Relaxed);
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.duration_sum_us.fetch_add(us, Ordering::Relaxed);

@@ -46,9 +46,7 @@ impl TraceContext {
 
     /// Writes the trace to the metadata of a request and replaces an existing trace.
     pub fn inject(self, metadata: &mut Metadata) {
-        metadata
-            .insert(TRACEPARENT, self.to_string())
-            .expect("hexadecimal digits and dashes are text");
+        metadata.set(TRACEPARENT, Box::<[u8]>::from(self.text()).into());
     }
 
     /// Reads the trace from `metadata`, or creates a new trace if there is no valid one. In that case, the state of tracing systems is
@@ -59,6 +57,15 @@ impl TraceContext {
             metadata.remove(TRACESTATE);
             Self::generate(sampled)
         })
+    }
+
+    fn text(self) -> [u8; FIXED_LEN] {
+        let mut text = [b'-'; FIXED_LEN];
+        put_hex([0], &mut text[..2]);
+        put_hex(self.trace_id.to_be_bytes(), &mut text[3..35]);
+        put_hex(self.span_id.to_be_bytes(), &mut text[36..52]);
+        put_hex([self.flags], &mut text[53..]);
+        text
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -83,12 +90,7 @@ impl TraceContext {
 
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            trace_id,
-            span_id,
-            flags,
-        } = self;
-        write!(f, "00-{trace_id:032x}-{span_id:016x}-{flags:02x}")
+        f.write_str(&String::from_utf8_lossy(&self.text()))
     }
 }
 
@@ -98,12 +100,34 @@ impl fmt::Debug for TraceContext {
     }
 }
 
+/// Writes lower-case digits. Each traced call needs them, and `write!` is much slower.
+#[inline(always)]
+fn put_hex<const N: usize>(bytes: [u8; N], out: &mut [u8]) {
+    static PAIRS: [[u8; 2]; 256] = {
+        let (digits, mut pairs, mut byte) = (b"0123456789abcdef", [[0; 2]; 256], 0);
+        while byte < 256 {
+            pairs[byte] = [digits[byte >> 4], digits[byte & 15]];
+            byte += 1;
+        }
+        pairs
+    };
+    for (pair, byte) in out.as_chunks_mut().0.iter_mut().zip(bytes) {
+        *pair = PAIRS[usize::from(byte)];
+    }
+}
+
 fn hex(digits: &str, len: usize) -> Option<u128> {
-    let lower_case = |digit: u8| digit.is_ascii_digit() || (b'a'..=b'f').contains(&digit);
-    if digits.len() != len || !digits.bytes().all(lower_case) {
+    if digits.len() != len {
         return None;
     }
-    u128::from_str_radix(digits, 16).ok()
+    digits.bytes().try_fold(0, |number, digit| {
+        let value = match digit {
+            b'0'..=b'9' => digit - b'0',
+            b'a'..=b'f' => digit - b'a' + 10,
+            _ => return None,
+        };
+        Some(number << 4 | u128::from(value))
+    })
 }
 
 /// Length of `00-`, 32 digits, `-`, 16 digits, `-` and 2 digits.

@@ -1,10 +1,12 @@
 //! [`Registry`]: a map that only grows, and that is read without a lock.
 
 use std::{
-    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash},
+    hash::{BuildHasher as _, Hash},
     iter,
     sync::OnceLock,
 };
+
+use rustc_hash::FxBuildHasher;
 
 /// A tree in which the bits of a key's hash select the branches. Peers must not be able to choose the keys.
 pub(super) struct Registry<K, V>(OnceLock<Box<Node<K, V>>>);
@@ -18,10 +20,7 @@ struct Node<K, V> {
 impl<K: Copy + Eq + Hash, V: Default> Registry<K, V> {
     /// Returns the value of a key. The first call for a key adds the default value.
     pub(super) fn of(&self, key: K) -> &V {
-        let (mut tree, mut hash) = (
-            self,
-            BuildHasherDefault::<DefaultHasher>::new().hash_one(key),
-        );
+        let (mut tree, mut hash) = (self, FxBuildHasher.hash_one(key));
         loop {
             let node = tree.0.get_or_init(|| {
                 Box::new(Node {

@@ -24,7 +24,7 @@ use super::{
     redact::Redaction,
     rules::Rules,
 };
-use crate::permit::Permit;
+use crate::permit::Check as _;
 
 /// Layer that checks each call against a [`Policy`] and the roles in [`Peers`], before the body of the call is read.
 ///
@@ -46,7 +46,7 @@ impl Access {
     }
 
     /// Replaces the peers. Calls of peers that lost the required role end with `PERMISSION_DENIED`, and their handlers
-    /// are dropped. See [`Permit`] for work that continues after its call.
+    /// are dropped. See [`Permit`](super::Permit) for work that continues after its call.
     pub fn replace(&self, peers: Peers) {
         self.0.peers.store(Arc::new(peers));
         self.0.changes.notify();
@@ -99,48 +99,52 @@ pub struct Guarded<D> {
 }
 
 impl<D: Dispatch> Dispatch for Guarded<D> {
-    async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        let rules = &self.access.0;
-        // Subscribe before the check, so that no change of the peers is missed in between.
-        let mut revocation = Revocation::new(Caller::new(rules, &request));
-        let caller = &revocation.caller;
-        caller.check()?;
-        if let Some(roles) = rules.roles(&request.peer) {
-            request.set_extension(roles);
-        }
-        let permitted = caller.clone();
-        request.set_extension(Permit::new(move || permitted.check()));
-        let redaction = Redaction::of(&request, caller);
-        let mut call = pin!(self.inner.dispatch(request));
-        // The permission is checked before every step of the handler. After `Access::replace` has returned, the handler
-        // can therefore not begin a change that the caller may not make any more.
-        // Waiting for changes needs an allocation. A handler that answers in its first step needs only this check.
-        caller.check()?;
-        let mut is_first = true;
-        let mut response = poll_fn(|cx| {
-            let is_first = mem::take(&mut is_first);
-            if is_first && let Poll::Ready(result) = call.as_mut().poll(cx) {
-                return Poll::Ready(result);
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an async fn stores the request twice"
+    )]
+    fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
+        async move {
+            let rules = &self.access.0;
+            // Subscribe before the check, so that no change of the peers is missed in between.
+            let mut revocation = Revocation::new(Caller::new(rules, &request));
+            let caller = &revocation.caller;
+            if let Some(roles) = rules.admit(&request.peer, request.method.path())? {
+                request.set_extension(roles);
             }
-            match revocation.poll(cx) {
-                Poll::Ready(status) => Poll::Ready(Err(status)),
-                Poll::Pending if is_first => Poll::Pending,
-                Poll::Pending => call.as_mut().poll(cx),
+            request.set_extension(caller.permit());
+            let redaction = Redaction::of(&request, caller);
+            let mut call = pin!(self.inner.dispatch(request));
+            // The permission is checked before every step of the handler. After `Access::replace` has returned, the handler
+            // can therefore not begin a change that the caller may not make any more.
+            // Waiting for changes needs an allocation. A handler that answers in its first step needs only this check.
+            revocation.check()?;
+            let mut is_first = true;
+            let mut response = poll_fn(|cx| {
+                let is_first = mem::take(&mut is_first);
+                if is_first && let Poll::Ready(result) = call.as_mut().poll(cx) {
+                    return Poll::Ready(result);
+                }
+                match revocation.poll(cx) {
+                    Poll::Ready(status) => Poll::Ready(Err(status)),
+                    Poll::Pending if is_first => Poll::Pending,
+                    Poll::Pending => call.as_mut().poll(cx),
+                }
+            })
+            .await?;
+            if let (Some(redaction), Some(message)) = (&redaction, response.body.as_one()) {
+                let message = redaction.apply(message.clone())?;
+                let trailers = response.body.take_trailers();
+                response.body = Body::one(message).with_trailers(trailers);
+            } else if response.body.is_stream() {
+                response.body = Body::stream(Revocable {
+                    body: response.body,
+                    revocation,
+                    redaction,
+                });
             }
-        })
-        .await?;
-        if let (Some(redaction), Some(message)) = (&redaction, response.body.as_one()) {
-            let message = redaction.apply(message.clone())?;
-            let trailers = response.body.take_trailers();
-            response.body = Body::one(message).with_trailers(trailers);
-        } else if response.body.is_stream() {
-            response.body = Body::stream(Revocable {
-                body: response.body,
-                revocation,
-                redaction,
-            });
+            Ok(response)
         }
-        Ok(response)
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {

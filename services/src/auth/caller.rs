@@ -11,6 +11,7 @@ use blixard_rpc::{
 };
 
 use super::{changes::Subscription, role::Role, rules::Rules};
+use crate::permit::{Check as _, Permit};
 
 /// The caller of a method, and the rules that apply to it.
 #[derive(Clone)]
@@ -21,6 +22,7 @@ pub(super) struct Caller {
 }
 
 impl Caller {
+    #[inline]
     pub(super) fn new(rules: &Arc<Rules>, request: &Request) -> Self {
         Self {
             rules: Arc::clone(rules),
@@ -29,8 +31,18 @@ impl Caller {
         }
     }
 
+    #[inline]
+    pub(super) fn permit(&self) -> Permit {
+        let Self {
+            rules,
+            peer,
+            method,
+        } = self.clone();
+        Permit::new(rules, peer, method)
+    }
+
     /// Checks whether the caller has the required role now. Denials are logged.
-    pub(super) fn check(&self) -> Result<()> {
+    fn check(&self) -> Result<()> {
         self.rules.check(&self.peer, self.method.path())
     }
 
@@ -48,9 +60,19 @@ pub(super) struct Revocation {
 
 impl Revocation {
     /// Observes the changes of the peers from now on.
+    #[inline]
     pub(super) fn new(caller: Caller) -> Self {
         let changes = caller.rules.changes.subscribe();
         Self { caller, changes }
+    }
+
+    /// Checks the caller again if the peers have changed.
+    #[inline]
+    pub(super) fn check(&mut self) -> Result<()> {
+        if self.caller.rules.changes.take(&mut self.changes) {
+            self.caller.check()?;
+        }
+        Ok(())
     }
 
     /// Returns the status that ends the call, once the caller has lost the role.

@@ -67,12 +67,18 @@ impl Changes {
     pub(super) fn poll(&self, subscription: &mut Subscription, cx: &Context<'_>) -> Poll<()> {
         let waker = subscription.waker.get_or_insert_with(|| self.add());
         waker.register(cx.waker());
-        let version = self.version.load(SeqCst);
-        if version == subscription.version {
-            return Poll::Pending;
+        if self.take(subscription) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
-        subscription.version = version;
-        Poll::Ready(())
+    }
+
+    /// Returns whether there is a change that the subscription has not seen.
+    #[inline]
+    pub(super) fn take(&self, subscription: &mut Subscription) -> bool {
+        let version = self.version.load(SeqCst);
+        std::mem::replace(&mut subscription.version, version) != version
     }
 
     /// Announces a change to all subscriptions.

@@ -1,13 +1,9 @@
 //! [`Peers`]: the roles of each peer, loaded from a file.
 
-use std::{
-    collections::{HashMap, hash_map::Entry},
-    fs,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::hash_map::Entry, fs, path::Path, sync::Arc};
 
 use blixard_rpc::{Peer, call::KeyId};
+use rustc_hash::FxHashMap;
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -38,7 +34,8 @@ use super::{error::PeersError, role::Role};
 /// If a peer proves several keys that are listed, such as an Ed25519 key and the hash of its certificate's key, the
 /// Ed25519 key determines its roles.
 #[derive(Clone, Debug, Default)]
-pub struct Peers(HashMap<KeyId, Arc<Roles>>);
+// Callers cannot add keys, so the hash need not resist collisions.
+pub struct Peers(FxHashMap<KeyId, Arc<Roles>>);
 
 /// Name and roles of a peer. The handler of a call behind [`Access`](super::Access) receives those of its caller with
 /// `cx.extension::<Arc<Roles>>()`.

@@ -1,6 +1,6 @@
 //! [`Policy`]: the role that each method requires, including the defaults for the services of this crate.
 
-use std::collections::HashMap;
+use rustc_hash::FxHashMap;
 
 use super::role::Role;
 
@@ -8,7 +8,7 @@ use super::role::Role;
 ///
 /// A new policy contains the methods of this crate's services and of gRPC reflection.
 #[derive(Clone, Debug)]
-pub struct Policy(HashMap<Box<str>, Needed>);
+pub struct Policy(FxHashMap<Box<str>, Needed>);
 
 /// Requirement for calling a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,6 +15,7 @@ use super::{
     policy::{Needed, Policy},
     role::Role,
 };
+use crate::permit::Check;
 
 /// The policy and the current roles of the peers.
 pub(super) struct Rules {
@@ -35,10 +36,6 @@ impl Rules {
             changes: Changes::new(),
             denials: Default::default(),
         }
-    }
-
-    pub(super) fn roles(&self, peer: &Peer) -> Option<Arc<Roles>> {
-        self.peers.load().find(peer).cloned()
     }
 
     /// Returns whether the peer has the permissions of this role.
@@ -66,17 +63,14 @@ impl Rules {
         }
     }
 
-    /// Checks whether the peer may call the method at `path`. Denials are logged.
-    pub(super) fn check(&self, peer: &Peer, path: &str) -> Result<()> {
-        let needed = match self.policy.of(path) {
-            Needed::Nothing => return Ok(()),
-            Needed::Role(role) => role,
-        };
+    /// Checks whether the peer may call the method at `path`, and returns its roles. Denials are logged.
+    pub(super) fn admit(&self, peer: &Peer, path: &str) -> Result<Option<Arc<Roles>>> {
         let peers = self.peers.load();
         let known = peers.find(peer);
-        if known.is_some_and(|known| known.covers(needed)) {
-            return Ok(());
-        }
+        let needed = match self.policy.of(path) {
+            Needed::Role(role) if !known.is_some_and(|known| known.covers(role)) => role,
+            _ => return Ok(known.cloned()),
+        };
         let known = known.map(|known| (known.name.clone(), known.list()));
         drop(peers);
         Err(self.denied(peer, path, needed, known))
@@ -105,6 +99,12 @@ impl Rules {
         Status::permission_denied(format!(
             "{name} may not call {path}: it needs the role {needed}, and {name} has {roles}"
         ))
+    }
+}
+
+impl Check for Rules {
+    fn check(&self, peer: &Peer, path: &str) -> Result<()> {
+        self.admit(peer, path).map(drop)
     }
 }
 
