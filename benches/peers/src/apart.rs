@@ -82,13 +82,21 @@ pub(crate) fn serve_rival(name: &str) -> Outcome<()> {
 
 /// Runs the server process.
 pub(crate) fn serve<S: Stack>(layers: bool) -> Outcome<()> {
+    run(async {
+        let stack = if layers {
+            S::start_layered(Net::LOOPBACK).await?
+        } else {
+            S::start(Net::LOOPBACK).await?
+        };
+        Ok((stack.address()?, stack))
+    })
+}
+
+/// Starts a server, prints its address, and runs it until the standard input closes.
+pub(crate) fn run<T>(start: impl Future<Output = Outcome<(String, T)>>) -> Outcome<()> {
     let runtime = tokio::runtime::Runtime::new()?;
-    let stack = if layers {
-        runtime.block_on(S::start_layered(Net::LOOPBACK))?
-    } else {
-        runtime.block_on(S::start(Net::LOOPBACK))?
-    };
-    println!("{}", stack.address()?);
+    let (address, _server) = runtime.block_on(start)?;
+    println!("{address}");
     stdin().read_line(&mut String::new())?;
     std::process::exit(0)
 }

@@ -57,18 +57,24 @@ pub(crate) fn run(
         .map(|it| it.label.len())
         .fold(0, usize::max);
     for (at, Candidate { label, .. }) in candidates.iter().enumerate() {
-        let [(rate, rate_ratio), (cpu, cpu_ratio)] =
-            [Sample::rate, Sample::cpu_rate].map(|figure| {
-                let ratios = rounds.iter().map(|it| figure(&it[0]) / figure(&it[at]));
-                let ratios: Vec<_> = ratios.collect();
-                let percent = 100.0 * spread(&ratios);
-                let ratio = format!("{:5.2} ±{percent:2.0} %", median(ratios));
-                (median(rounds.iter().map(|it| figure(&it[at]))), ratio)
-            });
-        let unit = work.unit;
-        println!(
-            "  {label:<width$} {rate:>9.0} {unit}/s ({rate_ratio}) {cpu:>9.0} per CPU second ({cpu_ratio})"
-        );
+        let column = |figure: fn(&Sample) -> f64, unit: &str| {
+            let ratios: Vec<_> = rounds
+                .iter()
+                .map(|it| figure(&it[0]) / figure(&it[at]))
+                .collect();
+            let value = median(rounds.iter().map(|it| figure(&it[at])));
+            let percent = 100.0 * spread(&ratios);
+            format!(
+                "{value:>9.0} {unit} ({:5.2} ±{percent:2.0} %)",
+                median(ratios)
+            )
+        };
+        let rate = column(Sample::rate, &format!("{}/s", work.unit));
+        let cost = match work.kind {
+            Kind::Heartbeats => column(|it| it.p99_us.unwrap_or(f64::NAN), "us p99"),
+            _ => column(Sample::cpu_rate, "per CPU second"),
+        };
+        println!("  {label:<width$} {rate} {cost}");
     }
     let disturbed = rounds
         .iter()
@@ -165,6 +171,7 @@ const fn turns(work: &Work) -> (Duration, usize) {
     match work.kind {
         // Each turn of h2load opens its connections again.
         Kind::H2load { .. } => (Duration::from_millis(600), 2),
+        Kind::Heartbeats => (Duration::from_secs(2), 1),
         _ => (Duration::from_millis(160), 6),
     }
 }

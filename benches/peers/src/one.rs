@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use crate::{
-    Counter, Outcome, apart,
+    Counter, Outcome, apart, heartbeats,
     net::Net,
     sample::{Sample, peak_bytes},
     stack::Stack,
@@ -125,6 +125,8 @@ pub(crate) const STACKS: &[Entry] = &[
         streams: false,
         ..entry::<Tls>("tls", "raw TLS, coalesced, answered inline")
     },
+    raft::<false>("raft-iroh", "Raft transport over iroh"),
+    raft::<true>("raft-grpc", "Raft transport over gRPC with TLS"),
     rival("ntex-grpc", "ntex-grpc", |_| {
         apart::serve_rival("ntex-grpc")
     }),
@@ -161,6 +163,18 @@ const fn rival(name: &'static str, about: &'static str, serve: fn(bool) -> Outco
     Entry {
         serve: Some(serve),
         ..named(entry::<Tonic<false>>(name, about))
+    }
+}
+
+const fn raft<const GRPC: bool>(name: &'static str, about: &'static str) -> Entry {
+    Entry {
+        name,
+        about,
+        streams: false,
+        network: true,
+        only: Some(&[]),
+        serve: Some(|_| apart::run(heartbeats::follower(GRPC))),
+        prepare: |_, _, follower| Box::pin(heartbeats::beside_snapshots(follower)),
     }
 }
 

@@ -63,10 +63,11 @@ impl Sample {
         self.others.is_some_and(|others| others > DISTURBED)
     }
 
-    /// Adds the units, the times and the disturbance of a later sample.
+    /// Adds the units, the times and the disturbance of a later sample, and takes its p99.
     pub(crate) fn add(&mut self, later: &Self) {
         let others_s = |it: &Self| it.others.unwrap_or(0.0) * it.wall_s;
         self.others = Some((others_s(self) + others_s(later)) / (self.wall_s + later.wall_s));
+        self.p99_us = later.p99_us;
         self.units += later.units;
         self.wall_s += later.wall_s;
         self.cpu_s += later.cpu_s;

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use blixard_rpc::transport::grpc::{ClientTls, ServerTls};
 use iroh::SecretKey;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::{
@@ -57,6 +58,21 @@ impl Secrets {
             client_certificate: of_client.pem(),
             client_key: client.serialize_pem(),
         }))
+    }
+
+    /// Returns the settings of blixard-rpc for a server that requires the client's certificate.
+    pub(crate) fn mutual_server(&self) -> Outcome<ServerTls> {
+        Ok(ServerTls::mutual(
+            self.certificate.as_ref(),
+            self.key.as_ref(),
+            self.client_certificate.as_ref(),
+        )?)
+    }
+
+    /// Returns the settings of blixard-rpc for a client.
+    pub(crate) fn client(&self) -> Outcome<ClientTls> {
+        let tls = ClientTls::new(self.certificate.as_ref())?.server_name(NAME)?;
+        Ok(tls.identity(self.client_certificate.as_ref(), self.client_key.as_ref())?)
     }
 
     /// Returns the server and client configurations for raw TLS.

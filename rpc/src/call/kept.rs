@@ -5,63 +5,61 @@ use std::{
     sync::{Arc, atomic::AtomicUsize},
 };
 
-use bytes::Bytes;
-
 use super::{Body, Request, replay::ReplayBuffer};
 
-/// Parts of a request that are needed to send it again: everything but the messages, and as many messages as [`MAX_KEPT_BYTES`] allows.
+/// A request, and as many messages of its stream as [`MAX_KEPT_BYTES`] allows. Each attempt sends a
+/// copy, which it takes as late as possible: a future that holds a request is large.
 ///
 /// [`MAX_KEPT_BYTES`]: super::MAX_KEPT_BYTES
-pub(super) struct Kept {
-    /// The request without its messages.
-    head: Request,
-    messages: Messages,
+pub(crate) struct Kept<'a> {
+    pub(crate) request: Request,
+    /// The stream of the request, while an attempt reads it.
+    buffer: Option<ReplayBuffer>,
+    /// Bytes that all calls of a channel keep.
+    total_bytes: &'a Arc<AtomicUsize>,
 }
 
-enum Messages {
-    None,
-    One(Bytes),
-    Stream(ReplayBuffer),
-}
-
-impl Kept {
-    /// Prepares `request` for being sent again. The caller then sends `request`. `total_bytes` counts the bytes kept by all calls of a
-    /// channel.
-    pub(super) fn of(request: &mut Request, total_bytes: &Arc<AtomicUsize>) -> Self {
-        let head = request.with_body(Body::empty());
-        let messages = if let Some(message) = request.body.as_one() {
-            Messages::One(message.clone())
-        } else if request.body.is_stream() {
-            let body = mem::replace(&mut request.body, Body::empty());
-            let (body, buffer) = ReplayBuffer::record(body, total_bytes);
-            request.body = body;
-            Messages::Stream(buffer)
-        } else {
-            Messages::None
-        };
-        Self { head, messages }
+impl<'a> Kept<'a> {
+    pub(super) const fn new(request: Request, total_bytes: &'a Arc<AtomicUsize>) -> Self {
+        Self {
+            request,
+            buffer: None,
+            total_bytes,
+        }
     }
 
-    /// Returns the request without its messages.
-    pub(super) const fn head(&self) -> &Request {
-        &self.head
+    /// Returns the request of an attempt. Each attempt calls this at most once.
+    #[inline]
+    pub(crate) fn copy(&mut self) -> Request {
+        let body = match self.request.body.as_one() {
+            Some(message) => Body::one(message.clone()),
+            None if self.request.body.is_stream() => {
+                let body = mem::replace(&mut self.request.body, Body::empty());
+                let (body, buffer) = ReplayBuffer::record(body, self.total_bytes);
+                self.buffer = Some(buffer);
+                body
+            }
+            None => Body::empty(),
+        };
+        self.request.with_body(body)
     }
 
     /// Stops keeping messages, because the call was answered.
-    pub(super) fn stop(self) {
-        if let Messages::Stream(buffer) = self.messages {
+    #[inline]
+    pub(super) fn stop(&mut self) {
+        if let Some(buffer) = self.buffer.take() {
             buffer.release();
         }
     }
 
-    /// Returns the request again if all its messages are still available. The first attempt can no longer read messages from then on.
-    pub(super) fn again(self) -> Option<Request> {
-        let mut request = self.head;
-        request.body = match self.messages {
-            Messages::None => Body::empty(),
-            Messages::One(message) => Body::one(message),
-            Messages::Stream(buffer) => buffer.rewind()?,
-        };
-        Some(request)
+    /// Prepares the next attempt, and returns whether all messages are still available. The previous
+    /// attempt can no longer read messages then.
+    pub(super) fn rewind(&mut self) -> bool {
+        self.buffer.take().is_none_or(|buffer| {
+            buffer
+                .rewind()
+                .map(|body| self.request.body = body)
+                .is_some()
+        })
     }
 }

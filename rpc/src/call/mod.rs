@@ -37,6 +37,7 @@ pub(crate) use expiry::{Expiry, Side};
 pub(crate) use extensions::Extensions;
 #[cfg(feature = "grpc")]
 pub use http_caller::HttpCaller;
+pub(crate) use kept::Kept;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;

@@ -129,6 +129,7 @@ impl Request {
     }
 
     /// Returns the same call with other messages.
+    #[inline]
     pub(crate) fn with_body(&self, body: Body) -> Self {
         Self {
             method: self.method.clone(),

@@ -23,7 +23,7 @@ use crate::{
 /// The attempts of one call.
 pub(crate) trait Policy: Send {
     /// Makes one attempt.
-    fn attempt(&mut self, request: Request) -> impl Future<Output = Result<Response>> + Send;
+    fn attempt(&mut self, kept: &mut Kept<'_>) -> impl Future<Output = Result<Response>> + Send;
 
     /// Learns of each failed attempt. Returns the delay before the next attempt, or `None` to give up.
     fn failed(&mut self, status: &Status) -> impl Future<Output = Option<Duration>> + Send;
@@ -36,29 +36,32 @@ pub(crate) trait Policy: Send {
 
 /// Makes a call, and sends it again where that is safe. `kept_bytes` counts the messages that all
 /// calls of the channel keep for this purpose.
-pub(crate) async fn send(
+#[inline]
+pub(crate) fn send(
     mut policy: impl Policy,
     kept_bytes: &Arc<AtomicUsize>,
-    mut request: Request,
-) -> Result<Response> {
-    let kept = Kept::of(&mut request, kept_bytes);
-    match policy.attempt(request).await {
-        Ok(response) => {
-            kept.stop();
-            Ok(response)
-        }
+    request: Request,
+) -> impl Future<Output = Result<Response>> {
+    let mut kept = Kept::new(request, kept_bytes);
+    async move {
+        let status = match policy.attempt(&mut kept).await {
+            Ok(response) => {
+                kept.stop();
+                return Ok(response);
+            }
+            Err(status) => status,
+        };
         // Boxed to keep the future of successful calls small.
-        Err(status) => Box::pin(resend(policy, kept_bytes, kept, status)).await,
+        Box::pin(resend(policy, kept, status)).await
     }
 }
 
 async fn resend(
     mut policy: impl Policy,
-    kept_bytes: &Arc<AtomicUsize>,
-    mut kept: Kept,
+    mut kept: Kept<'_>,
     mut status: Status,
 ) -> Result<Response> {
-    let head = kept.head();
+    let head = &kept.request;
     let (method, deadline, recall) = (head.method.clone(), head.deadline, head.recall.clone());
     let is_idempotent = method.descriptor().is_some_and(|it| it.idempotent);
     let waits = head.wait == Wait::Above;
@@ -80,12 +83,10 @@ async fn resend(
         if (was_accepted && !is_idempotent)
             || status.is_wrong_codec()
             || !is_in_time(deadline, delay)
+            || !kept.rewind()
         {
             break;
         }
-        let Some(mut request) = kept.again() else {
-            break;
-        };
         let wait = async {
             // Calls that need no delay also work without a timer.
             if !delay.is_zero() {
@@ -100,8 +101,7 @@ async fn resend(
             break;
         }
         tracing::debug!(path = method.path(), %status, ?delay, "the call is sent again");
-        kept = Kept::of(&mut request, kept_bytes);
-        status = match policy.attempt(request).await {
+        status = match policy.attempt(&mut kept).await {
             Ok(response) => {
                 kept.stop();
                 return Ok(response);

@@ -145,7 +145,11 @@ impl postcard::ser_flavors::Flavor for Append<'_> {
 
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
+        // Most numbers and lengths have one byte, which needs no call of `memcpy`.
+        match *bytes {
+            [byte] => self.0.extend_from_slice(&[byte]),
+            _ => self.0.extend_from_slice(bytes),
+        }
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use std::{
 use super::layer::as_inner;
 use crate::{
     backoff::Backoff,
-    call::{Policy, Recall, Request, Response, Wait, send},
+    call::{Kept, Policy, Recall, Request, Response, Wait, send},
     code::Code,
     dispatch::{Dispatch, Layer},
     status::{Result, Status},
@@ -107,12 +107,13 @@ impl<D: Dispatch> Dispatch for Retried<D> {
         if request.deadline.is_some() && request.recall.is_none() {
             request.wait = request.wait.max(self.retry.wait);
         }
-        let mut attempts = Attempts {
+        let attempts = Attempts {
             layer: self,
             made: 0,
         };
         if request.body.as_one().is_none() {
-            return attempts.attempt(request).await;
+            let check = request.executions.watch();
+            return self.inner.dispatch(request).await.map_err(check);
         }
         request
             .recall
@@ -129,7 +130,8 @@ struct Attempts<'a, D> {
 }
 
 impl<D: Dispatch> Policy for Attempts<'_, D> {
-    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
+    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+        let mut request = kept.copy();
         if self.made > 0 {
             request.metadata.set_previous_attempts(self.made);
         }

@@ -4,7 +4,7 @@ use std::{future::ready, sync::Arc, time::Duration};
 
 use super::{answers::Answers, registry::ConnectedPeers};
 use crate::{
-    call::{Codec, Peer, Policy, Request, Response, Wait, send},
+    call::{Codec, Kept, Peer, Policy, Request, Response, Wait, send},
     code::Code,
     connectivity::ChannelState,
     dispatch::{BoxFuture, Channel, Dispatch},
@@ -85,7 +85,8 @@ impl Dispatch for ByKey {
 
 /// The attempts of a call that waits for its peer.
 impl Policy for &ByKey {
-    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
+    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+        let mut request = kept.copy();
         let check = request.executions.watch();
         self.call(request).await.map_err(check)
     }

@@ -254,7 +254,7 @@ impl<C: Connect> PooledChannel<C> {
         // Only errors about a deadline name the method.
         let method = Method::Path("".into());
         self.target
-            .connection(&method, None, None, (Wait::No, &self.deliveries))
+            .connected(&method, None, None, (Wait::No, &self.deliveries))
             .await
             .map(drop)
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::{entry::Lease, target::Target};
 use crate::{
     backoff::Backoff,
-    call::{Batch, Body, BodyStream, Deliveries, Policy, Request, Response},
+    call::{Batch, Body, BodyStream, Deliveries, Kept, Policy, Request, Response},
     code::Code,
     dispatch::{Connect, Dispatch},
     metadata::Metadata,
@@ -81,26 +81,31 @@ impl<'a, C: Connect> Attempts<'a, C> {
 }
 
 impl<C: Connect> Policy for Attempts<'_, C> {
-    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
-        let target = self.target;
+    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+        let (target, request) = (self.target, &mut kept.request);
         if self.retries > 0 {
             request.metadata.set_previous_attempts(self.retries);
         }
-        let mut lease = target
-            .connection(
-                &request.method,
-                request.deadline,
-                request.recall.as_ref(),
-                (request.wait, self.channel),
-            )
-            .await?;
-        if !lease.claim(request.method.may_stream(), usize::MAX) {
-            let (method, recall) = (&request.method, request.recall.as_ref());
+        let (method, recall) = (&request.method, request.recall.as_ref());
+        let mut lease = match target.ready() {
+            Some(lease) => lease,
+            // Boxed to keep the future small: most calls find an open connection.
+            None => {
+                Box::pin(target.connected(
+                    method,
+                    request.deadline,
+                    recall,
+                    (request.wait, self.channel),
+                ))
+                .await?
+            }
+        };
+        if !lease.claim(method.may_stream(), usize::MAX) {
             lease =
                 Box::pin(target.overflow(lease, method, request.deadline, recall, self.channel))
                     .await;
         }
-        match lease.connection.dispatch(request).await {
+        match lease.connection.dispatch(kept.copy()).await {
             Ok(mut response) => {
                 lease.answered();
                 target.throttle.succeeded();

@@ -145,21 +145,7 @@ impl<C: Connect> Target<C> {
     ///
     /// # Errors
     /// Returns the reason why there is no connection, or `DEADLINE_EXCEEDED` if the deadline passes first.
-    pub(super) async fn connection(
-        self: &Arc<Self>,
-        method: &Method,
-        deadline: Option<Instant>,
-        recall: Option<&Arc<Recall>>,
-        (wait, channel): (Wait, &Deliveries),
-    ) -> Result<Lease<C>> {
-        match self.ready() {
-            Some(lease) => Ok(lease),
-            // Boxed to keep the future small: most calls find an open connection.
-            None => Box::pin(self.connected(method, deadline, recall, (wait, channel))).await,
-        }
-    }
-
-    async fn connected(
+    pub(super) async fn connected(
         self: &Arc<Self>,
         method: &Method,
         deadline: Option<Instant>,
@@ -366,7 +352,7 @@ impl<C: Connect> Target<C> {
     }
 
     /// Returns a lease of an open connection. For a name, this is the less busy of two connections that are chosen at random.
-    fn ready(self: &Arc<Self>) -> Option<Lease<C>> {
+    pub(super) fn ready(self: &Arc<Self>) -> Option<Lease<C>> {
         let addresses = match &self.addressing {
             Addressing::Single(entry) => return entry.try_acquire(),
             Addressing::Named(addresses) => addresses,

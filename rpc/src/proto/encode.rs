@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::BytesMut;
-use prost::encoding::{WireType, encode_varint};
+use prost::encoding::WireType;
 
 use super::length::{OpenLength, announce};
 
@@ -44,12 +44,12 @@ pub(super) fn varint(value: u64, out: &mut BytesMut) {
 
 /// A separate function, so that [`varint`] is small enough to be inlined.
 #[inline(never)]
-fn long_varint(value: u64, out: &mut BytesMut) {
-    let mut bytes = [0; MAX_VARINT_BYTES];
-    let mut rest = bytes.as_mut_slice();
-    encode_varint(value, &mut rest);
-    let len = MAX_VARINT_BYTES - rest.len();
-    out.extend_from_slice(&bytes[..len]);
+fn long_varint(mut value: u64, out: &mut BytesMut) {
+    while value >= 0x80 {
+        out.extend_from_slice(&[value as u8 | 0x80]);
+        value >>= 7;
+    }
+    out.extend_from_slice(&[value as u8]);
 }
 
 /// Writes the output of `body`, preceded by its length.
@@ -71,9 +71,6 @@ pub(super) fn slice(bytes: &[u8], out: &mut BytesMut) {
     announce(bytes.len(), out);
     out.extend_from_slice(bytes);
 }
-
-/// Maximum length of a varint in bytes: 64 bits in groups of seven.
-const MAX_VARINT_BYTES: usize = 10;
 
 #[cfg(test)]
 mod tests {

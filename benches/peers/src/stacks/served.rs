@@ -6,7 +6,7 @@ use blixard_rpc::{
     observe::Metrics,
     serve,
     setup::Serving,
-    transport::grpc::{ClientTls, GrpcServer, ServerTls},
+    transport::grpc::{GrpcServer, ServerTls},
 };
 use blixard_services::auth::{Access, Peers, Policy, Role};
 
@@ -16,7 +16,7 @@ use crate::{
     machine::START,
     net::Net,
     stack::Stack,
-    tls::{NAME, Secrets, client_key},
+    tls::{Secrets, client_key},
 };
 
 pub(crate) struct Served<const GRPC: bool, const TLS: bool> {
@@ -65,18 +65,7 @@ impl<const GRPC: bool, const TLS: bool> Stack for Served<GRPC, TLS> {
             .layer(Access::new(Peers::parse(&peers, "peers.toml")?, policy))
             .layer(Trace::server())
             .layer(Measure::server(&Metrics::new()));
-        let Secrets {
-            certificate,
-            key,
-            client_certificate,
-            ..
-        } = Secrets::shared()?;
-        let tls = ServerTls::mutual(
-            certificate.as_ref(),
-            key.as_ref(),
-            client_certificate.as_ref(),
-        )?;
-        Self::new(net, router, tls).await
+        Self::new(net, router, Secrets::shared()?.mutual_server()?).await
     }
 
     fn address(&self) -> Outcome<String> {
@@ -93,18 +82,7 @@ impl<const GRPC: bool, const TLS: bool> Stack for Served<GRPC, TLS> {
         if !GRPC {
             channel = channel.key(client_key());
         } else if TLS {
-            let Secrets {
-                certificate,
-                client_certificate,
-                client_key,
-                ..
-            } = Secrets::shared()?;
-            let tls = ClientTls::mutual(
-                certificate.as_ref(),
-                client_certificate.as_ref(),
-                client_key.as_ref(),
-            )?;
-            channel = channel.tls(tls.server_name(NAME)?);
+            channel = channel.tls(Secrets::shared()?.client()?);
         }
         Ok(BenchClient::new(channel.await?))
     }

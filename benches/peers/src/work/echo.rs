@@ -25,7 +25,7 @@ pub(crate) enum Payload {
 
 impl Payload {
     /// Makes a call, and checks its response.
-    pub(super) async fn call(self, client: impl Client) -> Outcome<()> {
+    pub(super) async fn call(self, client: Arc<impl Client>) -> Outcome<()> {
         let Self::Bytes(bytes) = self else {
             return client.start().await;
         };
@@ -45,7 +45,7 @@ pub(crate) async fn prepare<S: Stack>(
 ) -> Outcome<Round> {
     let mut clients = Vec::new();
     for _ in 0..connections {
-        clients.push(stack.connect().await?);
+        clients.push(Arc::new(stack.connect().await?));
     }
     // The order alternates between the connections, so that their callers start evenly.
     let clients: Vec<_> = clients

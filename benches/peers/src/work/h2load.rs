@@ -31,7 +31,7 @@ pub(super) async fn prepare<S: Stack>(
     callers: usize,
 ) -> Outcome<Round> {
     let load = Arc::new(Load {
-        client: stack.connect().await?,
+        client: Arc::new(stack.connect().await?),
         stack,
         payload,
         connections,
@@ -43,7 +43,7 @@ pub(super) async fn prepare<S: Stack>(
 
 struct Load<S: Stack> {
     stack: S,
-    client: S::Client,
+    client: Arc<S::Client>,
     payload: Payload,
     connections: usize,
     callers: usize,

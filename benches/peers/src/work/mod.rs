@@ -65,6 +65,8 @@ pub(crate) enum Kind {
     PingPong,
     /// Connection setup with a single call.
     SetUp,
+    /// Heartbeats of the Raft transport beside a snapshot.
+    Heartbeats,
     /// Idle connections.
     Idle,
     /// Small calls at a fixed rate, with optional concurrent transfers.
@@ -117,6 +119,7 @@ pub(crate) const WORKS: &[Work] = &[
     h2load("h2load-50x20", "h2load, echo, 50 x 20 in flight", SMALL, 50, 20),
     h2load("h2load-50x1", "h2load, echo, 50 x 1 in flight", SMALL, 50, 1),
     h2load("h2load-nested", "h2load, nested, 50 x 20 in flight", NESTED, 50, 20),
+    main(&["raft-iroh", "raft-grpc"], work("heartbeats", "Raft heartbeats beside a snapshot", "MiB", Kind::Heartbeats)),
     echo("unary-1", "64-byte echo, 1 in flight", SMALL, 1, 1),
     echo("unary-4", "64-byte echo, 4 in flight", SMALL, 1, 4),
     UNARY_64,
@@ -278,6 +281,7 @@ pub(crate) async fn prepare<S: Stack>(stack: S, kind: Kind) -> Outcome<Round> {
         Kind::Upload { callers } => bulk::prepare(stack, bulk::Way::Up, callers).await,
         Kind::Download { callers } => bulk::prepare(stack, bulk::Way::Down, callers).await,
         Kind::Items | Kind::Collect | Kind::PingPong => streams::prepare(stack, kind).await,
+        Kind::Heartbeats => Err("the stack is not a Raft transport".into()),
         Kind::SetUp => Ok(set_up::prepare(stack)),
         Kind::Idle => Ok(idle::prepare(stack)),
         Kind::Mixed(beside) => mixed::prepare(stack, beside).await,

@@ -6,7 +6,7 @@ use futures_util::future::OptionFuture;
 
 use super::state::{ChannelState, Route};
 use crate::{
-    call::{Method, Policy, Recall, Request, Response},
+    call::{Kept, Method, Policy, Recall, Response},
     code::Code,
     dispatch::Dispatch,
     platform::Instant,
@@ -122,7 +122,8 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
 }
 
 impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
-    async fn attempt(&mut self, mut request: Request) -> Result<Response> {
+    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+        let mut request = kept.copy();
         let state = self.state;
         self.attempts += 1;
         if let Some((next, status)) = self.next.take() {

@@ -4,7 +4,7 @@ use std::{
     future::poll_fn,
     pin::{Pin, pin},
     sync::{Arc, atomic::Ordering},
-    task::{Context, Poll, Waker, ready},
+    task::{Context, Poll, Waker},
 };
 
 use h2::{Reason, server::SendResponse};
@@ -50,38 +50,40 @@ pub(super) async fn serve_call(
     respond_with(Arc::clone(&connection), respond, call, answer).await;
 }
 
-/// Sends the response that `answer` returns. Drops `answer` if the client resets the stream, or if the server aborts its calls.
+/// Sends the response that `answer` returns, unless the call ends first.
 pub(super) async fn respond_with(
     connection: Arc<ConnectionContext>,
     mut respond: SendResponse<Chunk>,
     call: Arc<InFlight>,
     answer: impl Future<Output = http::Response<ResponseBody>>,
 ) {
-    let mut is_aborted = false;
-    let mut sending = {
-        let mut answer = pin!(answer);
-        let mut abort = pin!(connection.aborted());
-        poll_fn(|cx| {
-            if let Poll::Ready(response) = answer.as_mut().poll(cx) {
-                return Poll::Ready(send_head(&mut respond, response, &call));
-            }
-            if respond.poll_reset(cx).is_pending() {
-                ready!(abort.as_mut().poll(cx));
-                is_aborted = true;
-            }
-            // Returning drops the handler.
-            Poll::Ready(None)
-        })
+    let mut sending = unless_ended(&connection, &mut respond, &call, answer)
         .await
-    };
-    if is_aborted {
-        // Sent after the handler was dropped, so that a retry cannot overtake the clean-up of the handler.
-        let response = refused(&grace_period_over()).map(ResponseBody::Router);
-        sending = send_head(&mut respond, response, &call);
-    }
+        .and_then(|response| send_head(&mut respond, response, &call));
     if let Some((pump, deadline)) = &mut sending {
         send(&connection, pump, *deadline, &call).await;
     }
+}
+
+/// Waits for `answer`. Drops it and ends the call if the client resets the stream, or if the server
+/// aborts its calls.
+pub(super) async fn unless_ended<T>(
+    connection: &ConnectionContext,
+    respond: &mut SendResponse<Chunk>,
+    call: &Arc<InFlight>,
+    answer: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        answer = answer => return Some(answer),
+        _ = poll_fn(|cx| respond.poll_reset(cx)) => return None,
+        () = connection.aborted() => {}
+    }
+    // Sent after the handler was dropped, so that a retry cannot overtake the clean-up of the handler.
+    let response = refused(&grace_period_over()).map(ResponseBody::Router);
+    // A refusal has no body.
+    drop(send_head(respond, response, call));
+    None
 }
 
 /// Sends the head of a response. Returns the pump and the deadline of the body, if a body follows.

@@ -6,7 +6,6 @@
 use std::{future::ready, sync::Arc};
 
 use bytes::{Buf as _, Bytes};
-use futures_util::FutureExt as _;
 use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
 
@@ -14,7 +13,7 @@ use super::{
     call::{Head, Reply, is_plain_grpc, refused},
     connection::{ConnectionContext, ResponseBody},
     in_flight::{Chunk, InFlight, UNWATCHED_BYTES},
-    respond::{cannot_send, respond_with, start},
+    respond::{cannot_send, respond_with, start, unless_ended},
 };
 use crate::{
     call::{Body, Response},
@@ -83,24 +82,31 @@ impl Unary {
         let request = head.into_request(connection.peer.clone(), Body::one(message));
         let (deadline, sizes) = (request.deadline, request.sizes);
         let started = HandlerFuture::new(router, request).start();
-        let reply = move |result| {
+        let finish = move |connection: &Arc<_>, mut respond, call, result| {
+            let result = match result {
+                Ok(response) => match send_small(&mut respond, response, &call) {
+                    Some(response) => Ok(response),
+                    None => return,
+                },
+                failed => failed,
+            };
             let response = Reply::plain(method, deadline, sizes).with(result);
-            response.map(ResponseBody::Router)
+            let answer = ready(response.map(ResponseBody::Router));
+            start(respond_with(Arc::clone(connection), respond, call, answer));
         };
-        let result = match started {
-            Started::Done(Ok(response)) => match send_small(&mut respond, response, &call) {
-                Some(response) => Ok(response),
-                None => return,
-            },
-            Started::Done(result) => result,
+        match started {
+            Started::Done(result) => finish(connection, respond, call, result),
             Started::Waits(handler) => {
-                let answer = handler.map(reply);
-                tokio::spawn(respond_with(Arc::clone(connection), respond, call, answer));
-                return;
+                let connection = Arc::clone(connection);
+                tokio::spawn(async move {
+                    if let Some(result) =
+                        unless_ended(&connection, &mut respond, &call, handler).await
+                    {
+                        finish(&connection, respond, call, result);
+                    }
+                });
             }
-        };
-        let answer = ready(reply(result));
-        start(respond_with(Arc::clone(connection), respond, call, answer));
+        }
     }
 }
 
