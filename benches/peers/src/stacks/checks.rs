@@ -24,7 +24,7 @@ impl Checks {
     /// Admits the caller with this key or certificate.
     pub(super) fn of(caller: &[u8]) -> &'static Self {
         Box::leak(Box::new(Self {
-            roles: [(caller.to_vec(), 1)].into(),
+            roles: [(id(caller).to_vec(), 1)].into(),
             needed: [(START, 1)].into(),
             ..Self::default()
         }))
@@ -32,7 +32,7 @@ impl Checks {
 
     /// Runs and counts a call, unless it is denied.
     pub(super) async fn run<T>(&self, caller: &[u8], call: impl Future<Output = T>) -> Option<T> {
-        if self.roles.get(caller)? < self.needed.get(START)? {
+        if self.roles.get(id(caller))? < self.needed.get(START)? {
             return None;
         }
         let began = Instant::now();
@@ -45,6 +45,11 @@ impl Checks {
         self.durations[(us / 64 + 1).ilog2().min(15) as usize].fetch_add(1, Relaxed);
         Some(response)
     }
+}
+
+/// Returns a key, or as many bytes of a certificate's signature: the lookups then cost the same.
+fn id(caller: &[u8]) -> &[u8] {
+    &caller[caller.len().saturating_sub(32)..]
 }
 
 pub(super) async fn start(machine: Machine, running: bool) -> Machine {

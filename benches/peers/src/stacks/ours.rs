@@ -46,6 +46,9 @@ pub(crate) struct Answers;
 impl Bench for Answers {
     async fn start(&self, cx: &Context, mut machine: Machine) -> Result<Machine> {
         machine.running = cx.metadata().get(DRY_RUN).is_none();
+        // The server polls a handler once before it spawns a task, and that poll needs no wake-up.
+        // Only the second wait costs as much as the wait in the other stacks.
+        tokio::task::yield_now().await;
         tokio::task::yield_now().await;
         Ok(machine)
     }

@@ -166,6 +166,7 @@ const WITH_RAW: &[&str] = &[
     "served-iroh",
     "served-grpc-tls",
     "irpc",
+    "irpc-tuned",
     "tonic-tls",
     "served-grpc",
     "tonic",
@@ -173,8 +174,8 @@ const WITH_RAW: &[&str] = &[
     "ours-iroh",
     "iroh-inline",
 ];
-const TYPED: &[&str] = WITH_RAW.split_at(8).0;
-const AUTHENTICATED: &[&str] = WITH_RAW.split_at(4).0;
+const TYPED: &[&str] = WITH_RAW.split_at(9).0;
+const AUTHENTICATED: &[&str] = WITH_RAW.split_at(5).0;
 
 const UNARY_64: Work = echo("unary-64", "64-byte echo, 64 in flight", SMALL, 1, 64);
 const SMALL_ALONE: Work = Work {
