@@ -3,6 +3,7 @@
 use std::{borrow::Cow, fmt};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 /// Number of bytes that each entry adds to the size of its key and value, as HTTP/2 counts headers ([RFC 9113, section
 /// 6.5.2](https://www.rfc-editor.org/rfc/rfc9113#section-6.5.2)).
@@ -32,10 +33,10 @@ pub const RESERVED_KEYS: [&str; 10] = [
 #[derive(Clone, Default)]
 pub struct Metadata {
     /// Boxed to keep the field small: most calls have no entries, and each request and response is moved several times.
-    #[allow(clippy::box_collection, reason = "see above")]
-    entries: Option<Box<Vec<Entry>>>,
+    entries: Option<Box<Entries>>,
 }
 
+type Entries = SmallVec<[Entry; 2]>;
 type Entry = (Cow<'static, str>, Bytes);
 
 impl Metadata {
@@ -201,7 +202,7 @@ impl Metadata {
         self.entries.as_ref().map_or(&[], |entries| entries)
     }
 
-    fn entries_mut(&mut self) -> &mut Vec<Entry> {
+    fn entries_mut(&mut self) -> &mut Entries {
         self.entries.get_or_insert_default()
     }
 }

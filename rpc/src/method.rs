@@ -293,10 +293,8 @@ impl MethodDescriptor {
 
     /// Returns the name of the method, such as `Greet`.
     #[must_use]
-    #[inline]
     pub fn name(&self) -> &'static str {
-        let slash = self.path.bytes().rposition(|byte| byte == b'/');
-        &self.path[slash.map_or(0, |at| at + 1)..]
+        self.path.rsplit('/').next().unwrap_or(self.path)
     }
 }
 

@@ -56,16 +56,12 @@ impl Trace {
     }
 
     fn open(self, request: &mut Request) -> Span {
-        let (service, method) = match request.method.descriptor() {
-            Some(method) => (method.service().name, method.name()),
-            None => (names::UNKNOWN, names::UNKNOWN),
-        };
-        let side = self.side;
+        let (side, method) = (self.side, request.method.descriptor());
         let span = tracing::info_span!(
             "call",
             ?side,
-            service,
-            method,
+            service = method.map_or(names::UNKNOWN, |it| it.service().name),
+            method = method.map_or(names::UNKNOWN, |it| it.name()),
             peer = field::Empty,
             code = field::Empty,
             trace_id = field::Empty,
@@ -80,11 +76,7 @@ impl Trace {
             .then(|| telemetry::start(&span, side, request))
             .flatten()
             .or_else(|| parent.map(TraceContext::child))
-            .unwrap_or_else(|| {
-                // The state belongs to a trace that was not valid.
-                request.metadata.remove(names::TRACESTATE);
-                TraceContext::generate(sampled)
-            });
+            .unwrap_or_else(|| TraceContext::extract_or_generate(&mut request.metadata, sampled));
         trace.inject(&mut request.metadata);
         // The trace is omitted if the metadata would exceed its limit, so that tracing never causes a call to be rejected.
         if parent.is_none() && !request.sizes.allow(&request.metadata) {

@@ -17,7 +17,7 @@ use crate::{code::Code, method::MethodDescriptor};
 /// The number of series is limited by the number of existing methods: calls to all other methods are counted under the method name
 /// `unknown`.
 #[derive(Clone, Default)]
-pub struct Metrics(Arc<Registry<Key, Arc<MethodMetrics>>>);
+pub struct Metrics(Arc<Registry<(Side, &'static str), Arc<MethodMetrics>>>);
 
 /// The side of a call that is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -57,11 +57,7 @@ impl Metrics {
         side: Side,
         method: Option<&'static MethodDescriptor>,
     ) -> Arc<MethodMetrics> {
-        let key = match method {
-            Some(method) => (side, method.service().name, method.name()),
-            None => (side, names::UNKNOWN, names::UNKNOWN),
-        };
-        Arc::clone(self.0.of(key))
+        Arc::clone(self.0.of((side, method.map_or("", |it| it.path))))
     }
 
     /// Returns all metrics in the [text format of Prometheus](https://prometheus.io/docs/instrumenting/exposition_formats/), version 0.0.4.
@@ -70,7 +66,11 @@ impl Metrics {
         let mut all: Vec<(Key, Arc<MethodMetrics>)> = self
             .0
             .iter()
-            .map(|(key, metrics)| (key, Arc::clone(metrics)))
+            .map(|((side, path), metrics)| {
+                let parts = path.trim_start_matches('/').rsplit_once('/');
+                let (service, method) = parts.unwrap_or((names::UNKNOWN, names::UNKNOWN));
+                ((side, service, method), Arc::clone(metrics))
+            })
             .collect();
         all.sort_by_key(|(key, _)| *key);
         let mut out = String::new();

@@ -251,6 +251,9 @@ impl<C: Connect> PooledChannel<C> {
     /// # Errors
     /// Returns the reason why the peer cannot be reached.
     pub async fn ready(&self) -> Result<()> {
+        if self.target.ready().is_some() {
+            return Ok(());
+        }
         // Only errors about a deadline name the method.
         let method = Method::Path("".into());
         self.target

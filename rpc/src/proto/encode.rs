@@ -32,7 +32,7 @@ pub(super) fn key(tag: u32, wire: WireType, out: &mut BytesMut) {
     varint(u64::from(tag) << 3 | wire as u64, out);
 }
 
-/// Writes a varint. Reserves output space once per number, where prost's function reserves it for each byte.
+/// Writes a varint.
 #[inline]
 pub(super) fn varint(value: u64, out: &mut BytesMut) {
     if value < 0x80 {
