@@ -3,11 +3,12 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
+import iroh
 import pytest
 from probe import Note, ProbeStub
 from support import BLIXARD, GREET, output, serving
 
-from blixard_rpc import Channel, KeyFileError, load_or_create_key
+from blixard_rpc import Channel, KeyFileError, aio, load_or_create_key
 
 DIGITS = "a1" * 32
 
@@ -67,10 +68,23 @@ def test_a_ticket_from_a_file(connect, quickstart):
     assert connect(f"\ufeff {quickstart.upper()}\r\n").unary_unary(GREET)(b"")
 
 
+def test_the_ticket_of_an_earlier_key_is_explained(connect, quickstart, path):
+    addresses = iroh.EndpointTicket.from_string(quickstart).endpoint_addr().direct_addresses()
+    earlier = iroh.EndpointAddr(load_or_create_key(path).public(), None, addresses)
+    with pytest.raises(grpc.RpcError, match="another key"):
+        connect(str(iroh.EndpointTicket.from_addr(earlier))).unary_unary(GREET)(b"")
+
+
 def test_invalid_arguments(quickstart):
-    for target in "", "localhost:50051", "é" * 32, quickstart[:40]:
+    for target in "", "localhost:50051", "é" * 32:
         with pytest.raises(ValueError, match="neither a ticket nor"):
             Channel(target)
+    with pytest.raises(ValueError, match="incomplete or damaged"):
+        Channel(quickstart[:40])
+    with pytest.raises(TypeError, match="not NoneType"):
+        Channel(None)
+    with pytest.raises(RuntimeError, match="in a coroutine"):
+        aio.Channel(quickstart)
     for option in "connect_timeout", "ping_timeout", "max_message_bytes", "max_metadata_bytes":
         with pytest.raises(ValueError, match=option):
             Channel(quickstart, **{option: 0})

@@ -44,10 +44,15 @@ class Settings:
 
 
 def _parse_target(target: str) -> iroh.EndpointAddr:
+    if not isinstance(target, str):
+        raise TypeError(f"the target must be a ticket or a key as str, not {type(target).__name__}")
     text = target.lstrip("\ufeff").strip().lower()
     try:
         if text.startswith("endpoint"):
             return iroh.EndpointTicket.from_string(text).endpoint_addr()
         return iroh.EndpointAddr(iroh.EndpointId.from_string(text), None, [])
     except iroh.IrohError:
-        raise ValueError(f"{target!r} is neither a ticket nor the key of a server") from None
+        why = "is neither a ticket nor the key of a server"
+        if text.startswith("endpoint"):
+            why = "is an incomplete or damaged ticket; copy it again"
+        raise ValueError(f"{target!r} {why}") from None

@@ -24,7 +24,12 @@ class Channel(BaseChannel, grpc.aio.Channel):
     """
 
     def __init__(self, target: str, **options: Unpack[Options]) -> None:
-        super().__init__(Client(Settings(target, options), asyncio.get_running_loop()))
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:
+            why = "create this channel in a coroutine, or use the blocking blixard_rpc.Channel"
+            raise RuntimeError(why) from None
+        super().__init__(Client(Settings(target, options), loop))
 
     async def __aenter__(self) -> Self:
         return self

@@ -83,6 +83,8 @@ class Dialer:
             why = f"no answer within {self._settings.connect_timeout:g} s"
         except Exception as error:
             why = str(error)
+            if "UnknownIssuer" in why:
+                why = "a server with another key answers at this address; get a new ticket"
         else:
             for older in self._connections - {self._current}:
                 older.note_newer_connection()
