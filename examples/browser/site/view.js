@@ -13,7 +13,10 @@ function update(change) {
 }
 
 globalThis.view = {
-  connected: (isConnected) => update({ isConnected }),
+  connected(isConnected) {
+    if (isConnected && !state.isConnected) $("#error").textContent = "";
+    update({ isConnected });
+  },
   online: (pages) => update({ pages }),
   line(millis, name, text) {
     const line = $("template").content.firstChild.cloneNode(true);
@@ -23,9 +26,11 @@ globalThis.view = {
     body.textContent = text;
     time.textContent = new Date(millis).toLocaleTimeString([], { timeStyle: "short" });
     line.classList.toggle("own", name === $("#name").value);
+    const { scrollHeight, scrollTop, clientHeight } = $("#lines");
+    const isAtEnd = scrollHeight - scrollTop - clientHeight < 40;
     $("#lines").append(line);
     if ($("#lines").childElementCount > MAX_LINES) $("#lines").firstElementChild.remove();
-    line.scrollIntoView({ block: "nearest" });
+    if (isAtEnd || line.matches(".own")) line.scrollIntoView({ block: "nearest" });
   },
 };
 
@@ -35,7 +40,8 @@ async function send(chat) {
   try {
     await chat.say($("#name").value, text);
   } catch (error) {
-    $("#text").value ||= text;
+    // The field can contain another message by now.
+    $("#text").value = [$("#text").value, text].filter(Boolean).join(" ");
     $("#error").textContent = error.message;
   }
 }

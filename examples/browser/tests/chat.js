@@ -40,6 +40,18 @@ test("a refused message stays in its field", async () => {
   assert.equal(await ada.run(() => document.forms[0].text.value), "  ");
 });
 
+test("several refused messages all stay in the field", async () => {
+  await ada.run(() => {
+    document.querySelector("#name").value = " ";
+    for (document.forms[0].text.value of ["one", "two"]) document.querySelector("button").click();
+    document.querySelector("#name").value = "Ada";
+  });
+  await shows(ada, "#error", "enter a name and a message");
+  await say(grace, "Still there?");
+  await haveAllLines(ada);
+  assert.equal(await ada.run(() => document.forms[0].text.value), "one two");
+});
+
 for (const signal of ["SIGTERM", "SIGKILL"]) {
   test(`tabs reconnect after ${signal} and a restart`, async () => {
     await server.stop(signal);
