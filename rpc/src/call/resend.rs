@@ -44,33 +44,37 @@ pub(crate) fn send(
 ) -> impl Future<Output = Result<Response>> {
     let mut kept = Kept::new(request, kept_bytes);
     async move {
-        let status = match policy.attempt(&mut kept).await {
-            Ok(response) => {
-                kept.stop();
-                return Ok(response);
-            }
-            Err(status) => status,
-        };
-        // Boxed to keep the future of successful calls small.
-        Box::pin(resend(policy, kept, status)).await
+        let mut was_accepted = false;
+        loop {
+            let status = match policy.attempt(&mut kept).await {
+                Ok(response) => {
+                    kept.stop();
+                    return Ok(response);
+                }
+                Err(status) => status.of_this_call(),
+            };
+            was_accepted |= status.was_accepted();
+            // Boxed to keep the future of successful calls small.
+            Box::pin(wait_to_resend(&mut policy, &mut kept, status, was_accepted)).await?;
+        }
     }
 }
 
-async fn resend(
-    mut policy: impl Policy,
-    mut kept: Kept<'_>,
+/// Waits until the next attempt is due, or returns the final error of the call. `was_accepted` says
+/// whether a handler may have seen any of the attempts.
+async fn wait_to_resend(
+    policy: &mut impl Policy,
+    kept: &mut Kept<'_>,
     mut status: Status,
-) -> Result<Response> {
+    was_accepted: bool,
+) -> Result<()> {
     let head = &kept.request;
     let (method, deadline, recall) = (head.method.clone(), head.deadline, head.recall.clone());
     let is_idempotent = method.descriptor().is_some_and(|it| it.idempotent);
     let waits = head.wait == Wait::Above;
-    let mut was_accepted = false;
-    loop {
-        status = status.of_this_call();
-        was_accepted |= status.was_accepted();
+    'resend: {
         let delay = match (policy.failed(&status).await, Pushback::of(&status)) {
-            (None, _) | (_, Some(Pushback::Never)) => break,
+            (None, _) | (_, Some(Pushback::Never)) => break 'resend,
             (_, Some(Pushback::After(delay))) | (Some(delay), None) => delay,
         };
         if let Some(deadline) =
@@ -78,14 +82,14 @@ async fn resend(
         {
             // A call that waits for its server ends at its deadline, as it would in a pool.
             sleep_until(deadline).await;
-            break;
+            break 'resend;
         }
         if (was_accepted && !is_idempotent)
             || status.is_wrong_codec()
             || !is_in_time(deadline, delay)
             || !kept.rewind()
         {
-            break;
+            break 'resend;
         }
         let wait = async {
             // Calls that need no delay also work without a timer.
@@ -98,16 +102,10 @@ async fn resend(
             if !was_accepted {
                 status = recalled;
             }
-            break;
+            break 'resend;
         }
         tracing::debug!(path = method.path(), %status, ?delay, "the call is sent again");
-        status = match policy.attempt(&mut kept).await {
-            Ok(response) => {
-                kept.stop();
-                return Ok(response);
-            }
-            Err(status) => status,
-        };
+        return Ok(());
     }
     let mut status = policy.give_up(status);
     if waits && !status.was_accepted() && !is_in_time(deadline, Duration::ZERO) {
