@@ -76,7 +76,10 @@ impl Trace {
             .then(|| telemetry::start(&span, side, request))
             .flatten()
             .or_else(|| parent.map(TraceContext::child))
-            .unwrap_or_else(|| TraceContext::extract_or_generate(&mut request.metadata, sampled));
+            .unwrap_or_else(|| {
+                request.metadata.remove(names::TRACESTATE);
+                TraceContext::generate(sampled)
+            });
         trace.inject(&mut request.metadata);
         // The trace is omitted if the metadata would exceed its limit, so that tracing never causes a call to be rejected.
         if parent.is_none() && !request.sizes.allow(&request.metadata) {

@@ -37,8 +37,7 @@ impl Display for Side {
     }
 }
 
-/// Side, service name and method name. Names are used instead of descriptors, so that two versions of a service in one process share one
-/// series.
+/// The labels of a series: side, service name and method name.
 type Key = (Side, &'static str, &'static str);
 
 impl Metrics {
@@ -57,6 +56,7 @@ impl Metrics {
         side: Side,
         method: Option<&'static MethodDescriptor>,
     ) -> Arc<MethodMetrics> {
+        // The key is the path, so that two versions of a service in one process share their series.
         Arc::clone(self.0.of((side, method.map_or("", |it| it.path))))
     }
 
