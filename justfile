@@ -118,7 +118,7 @@ upgrade RELEASED="aaa05ce":
 mutants *NAMES:
     tests/mutants/run {{NAMES}}
 
-# Compares calls with irpc, tonic, tarpc, raw TLS and raw iroh, as described in benches/peers/README.md. `just peers all --only unary-64`.
+# Compares calls with irpc, tonic, tarpc, raw TLS and raw iroh, as described in benches/peers/README.md. `just peers calls` is the main benchmark.
 peers *ARGS:
     cargo run --release -p peers -- {{ARGS}}
 
