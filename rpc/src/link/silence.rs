@@ -197,7 +197,12 @@ impl Silence {
     ///
     /// In that case a missing answer is no evidence that the peer has failed.
     pub(super) fn is_roaming(&self) -> bool {
-        self.has_network_changed() || self.settles_at.is_some()
+        self.has_network_changed() || self.is_settling()
+    }
+
+    /// Returns whether this side's network has changed within [`SETTLE_TIME`].
+    pub(super) fn is_settling(&self) -> bool {
+        self.settles_at.is_some()
     }
 
     /// Returns whether the network of this side may have changed since the last received packet.

@@ -19,7 +19,7 @@ struct Change {
 }
 
 /// The commands are arguments of `ip`. `{n}` is the client's first network, `{m}` its second network, and `{s}` that of the server.
-const CHANGES: [Change; 6] = [
+const CHANGES: [Change; 7] = [
     Change {
         name: "another address in the same network",
         before: &["address del {n}.2/24 dev eth0"],
@@ -69,6 +69,16 @@ const CHANGES: [Change; 6] = [
             "route replace default via {m}.1",
         ],
         outage: Duration::ZERO,
+        after: &["link del eth0"],
+    },
+    // For five seconds only new connections work, as if the server had restarted.
+    Change {
+        name: "a second link without a default route",
+        before: &[
+            "address add {m}.2/24 dev eth1",
+            "route add {s}.0/24 via {m}.1",
+        ],
+        outage: Duration::from_millis(500),
         after: &["link del eth0"],
     },
 ];

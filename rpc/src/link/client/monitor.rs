@@ -128,6 +128,8 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
         }
         let now = silence.has_missed_probe() && state.is_busy()
             || silence.is_suspect() && state.offer().is_some();
+        // After a change of this side's network, a new connection can work before this one does.
+        let now = now && !silence.is_settling();
         calls_wait.send_if_modified(|before| mem::replace(before, now) != now);
     });
     let lost = tokio::select! {
