@@ -25,12 +25,13 @@ release-check: verify thorough browser platforms network packages (semver "aaa05
     cargo build --locked -p blixard --features node
     CI=true bash .ci/debian
 
-# Runs the tests with kills, cancellations and restarts for many more rounds than CI does.
+# Runs the tests with kills, cancellations and restarts for many more rounds than CI does, and the tests that take a minute.
 long-rounds:
     VM_KILLS=500 cargo test --workspace --test services killed
     CANCELLED_SECONDS=60 BLIXARD_CANCELLED_SECONDS=60 cargo test --workspace --test iroh --test grpc cancellations
     SCHEDULE_SEEDS=5000 cargo test --workspace --test schedule
-    PROXY_ROUNDS=10 cargo test --workspace --test grpc proxies
+    PROXY_ROUNDS=10 cargo test --workspace --test grpc -- --include-ignored proxies
+    cargo test --workspace --test cluster --test daemon -- --ignored --skip random_faults
 
 # Tests the last commit with the newest compatible dependencies, which new programs get. The gRPC transport relies on details of h2.
 newest:

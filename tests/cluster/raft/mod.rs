@@ -59,12 +59,14 @@ async fn no_acknowledged_write_is_lost_with_bad_files_and_clocks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes a minute; `just long-rounds` runs it"]
 async fn no_acknowledged_write_is_lost_in_a_grown_cluster() {
     let mut cluster = Cluster::grow().await;
     round(&mut cluster, &Fault::OF_GROWN, &mut Seed::of_this_run()).await;
 }
 
 #[test]
+#[ignore = "takes a minute; `just long-rounds` runs it"]
 fn no_acknowledged_write_is_lost_in_a_bad_network() {
     in_space(async |space| {
         let mut cluster = Cluster::start(Some(space)).await;
