@@ -94,7 +94,7 @@ fn panel(work: &Work, candidates: &[Candidate<'_>], rounds: &[Vec<Sample>]) -> (
             },
         }
     });
-    (format!("{}: {unit}", work.about), bars.collect())
+    (format!("{} ({unit})", work.about), bars.collect())
 }
 
 const CHARTED: [&str; 6] = [

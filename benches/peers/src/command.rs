@@ -44,8 +44,9 @@ peers STACK WORK [--time MS] [--workers N]
 /// Executes the command.
 pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
+    let wants_help = args.iter().any(|it| it == "--help" || it == "-h");
     let mut args = args.iter().map(String::as_str);
-    let command = args.next().unwrap_or("help");
+    let command = args.next().filter(|_| !wants_help).unwrap_or("help");
     match command {
         "calls" => calls::run(&args.map(str::to_owned).collect::<Vec<_>>()),
         "all" => all::all(&plan(args)?),
@@ -77,7 +78,7 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             }
             Ok(())
         }
-        "help" | "--help" | "-h" => {
+        "help" => {
             println!("{USAGE}");
             Ok(())
         }

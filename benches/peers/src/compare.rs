@@ -117,7 +117,7 @@ fn round(work: &Work, candidates: &[Candidate<'_>], workers: usize) -> Outcome<V
             let label = candidates[at].label;
             let sample = processes[at]
                 .turn()
-                .map_err(|error| format!("{label}: {error}"))?;
+                .map_err(|error| format!("{} on {label}: {error}", work.name))?;
             if turn > 0 {
                 sums[at].add(&sample);
             }

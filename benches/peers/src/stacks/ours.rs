@@ -36,7 +36,7 @@ pub(crate) trait Bench {
     async fn chunks(&self, count: u64) -> Result<Streaming<Bytes>>;
     /// Returns the size of each received chunk.
     async fn pour(&self, chunks: Streaming<Bytes>) -> Result<Streaming<u64>>;
-    /// Waits once, and returns the running machine.
+    /// Waits for the scheduler, and returns the running machine.
     async fn start(&self, cx: &Context, machine: Machine) -> Result<Machine>;
 }
 
