@@ -10,6 +10,7 @@ use std::{
 use crate::{
     Outcome, growth, link,
     one::{Entry, STACKS},
+    plot,
     report::{Report, Row, machine},
     sample::Sample,
     table,
@@ -133,7 +134,8 @@ pub(crate) fn all(plan: &Plan) -> Outcome<()> {
             earlier.with(&report, plan.more).save(&file)?;
         }
     }
-    print!("{}", table::tables(&earlier.with(&report, plan.more)));
+    let merged = earlier.with(&report, plan.more);
+    print!("{}", table::tables(&merged));
     if report
         .works()
         .iter()
@@ -143,6 +145,9 @@ pub(crate) fn all(plan: &Plan) -> Outcome<()> {
         return Err("a stack has failed; its row has the reason".into());
     }
     if plan.only.is_empty() {
+        let picture = file.with_extension("svg");
+        plot::plot(&merged, &picture)?;
+        eprintln!("the picture is {}", picture.display());
         growth::run()?;
     }
     Ok(())

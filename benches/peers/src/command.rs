@@ -9,7 +9,7 @@ use crate::{
     compare::{self, Candidate},
     far, fleet, growth, link,
     one::{Entry, STACKS, one},
-    pipe, relay,
+    pipe, plot, relay,
     report::Report,
     table,
     work::{WORKS, Work},
@@ -36,6 +36,8 @@ peers growth
     measures how the costs of nested messages and of routers grow
 peers table FILE
     prints the tables of an earlier run
+peers plot FILE PICTURE
+    draws the same results as an SVG file
 peers list
     prints all workloads and stacks
 peers STACK WORK [--time MS] [--workers N]
@@ -67,6 +69,13 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
             let file = args.next().ok_or("expected `peers table FILE`")?;
             print!("{}", table::tables(&Report::read(file.as_ref())?));
             Ok(())
+        }
+        "plot" => {
+            let (file, picture) = args
+                .next()
+                .zip(args.next())
+                .ok_or("expected `peers plot FILE PICTURE`")?;
+            plot::plot(&Report::read(file.as_ref())?, picture.as_ref())
         }
         "list" => {
             for stack in STACKS {

@@ -18,6 +18,7 @@ mod machine;
 mod net;
 mod one;
 mod pipe;
+mod plot;
 mod raw;
 mod relay;
 mod report;

@@ -62,6 +62,10 @@ pub(crate) const STACKS: &[Entry] = &[
             "blixard-rpc over iroh, 100 services in the router",
         )
     },
+    Entry {
+        only: Some(&["unary-1", "unary-64", "unary-256"]),
+        ..entry::<OursIroh<0, true>>("ours-iroh-pool", "blixard-rpc over iroh, through a pool")
+    },
     separable::<OursGrpc<false>>("ours-grpc", "blixard-rpc over gRPC, no pool"),
     entry::<OursGrpc<true>>("ours-grpc-tls", "the same with TLS"),
     Entry {
@@ -150,6 +154,7 @@ const PAIRED: &[&str] = &[
     "collect",
     "unary-4",
     "connections-1",
+    "apart-1",
     "apart-4",
 ];
 

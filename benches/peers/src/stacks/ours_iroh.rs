@@ -1,7 +1,7 @@
 //! blixard-rpc over iroh.
 
 use blixard_rpc::{
-    Channel, Router,
+    Channel, Pool, Router,
     transport::iroh::{ALPN, AcceptConfig, EndpointAddr, IrohConnector, IrohServer, ServerHandle},
 };
 
@@ -15,14 +15,14 @@ use crate::{
     stack::Stack,
 };
 
-/// blixard-rpc over iroh, with `OTHERS` unused services in the router.
-pub(crate) struct OursIroh<const OTHERS: usize> {
+/// blixard-rpc over iroh, with `OTHERS` unused services in the router. With `POOLED`, calls pass through a pool, as after `connect`.
+pub(crate) struct OursIroh<const OTHERS: usize, const POOLED: bool = false> {
     connector: IrohConnector,
     peer: EndpointAddr,
     _server: ServerHandle,
 }
 
-impl<const OTHERS: usize> Stack for OursIroh<OTHERS> {
+impl<const OTHERS: usize, const POOLED: bool> Stack for OursIroh<OTHERS, POOLED> {
     type Client = BenchClient;
 
     async fn start(net: Net) -> Outcome<Self> {
@@ -52,6 +52,11 @@ impl<const OTHERS: usize> Stack for OursIroh<OTHERS> {
     }
 
     async fn connect(&self) -> Outcome<BenchClient> {
+        if POOLED {
+            let channel = Pool::new(self.connector.clone()).channel(self.peer.clone().into());
+            channel.ready().await?;
+            return Ok(BenchClient::new(Channel::new(channel)));
+        }
         let connection = self.connector.dial(self.peer.clone()).await?;
         Ok(BenchClient::new(Channel::new(connection)))
     }

@@ -135,6 +135,7 @@ pub(crate) const WORKS: &[Work] = &[
     echo("connections-1", "64-byte echo, 1 connection, 8 in flight", SMALL, 1, 8),
     echo("connections-10", "64-byte echo, 10 connections, 8 in flight on each", SMALL, 10, 8),
     echo("connections-100", "64-byte echo, 100 connections, 8 in flight on each", SMALL, 100, 8),
+    apart(1, echo("apart-1", "2 processes with 1 worker each: 64 in flight", SMALL, 1, 64)),
     apart(4, echo("apart-4", "2 processes with 4 workers each: 64 in flight", SMALL, 1, 64)),
     apart(4, echo("apart-4-connections", "the same with 10 connections, 8 in flight on each", SMALL, 10, 8)),
     work("set-up", "connect and call once", "connections", Kind::SetUp),
