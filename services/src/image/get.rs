@@ -235,7 +235,7 @@ impl ImageHost {
         let goes_on = is_recorded && is_of_providers(&status);
         if begun_here && !goes_on || status.code() == Code::DataLoss {
             drop(held);
-            if let Err(status) = storage.discard(&deletion_lock, hash).await {
+            if let Err(status) = storage.delete(&deletion_lock, hash).await {
                 tracing::error!(%status, "the received data of a failed image transfer could not be deleted");
             }
             let edit = move |known: &mut Known| {

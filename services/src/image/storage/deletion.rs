@@ -1,9 +1,14 @@
 //! Deletion of content from the blob store, and protection of content that is being transferred or shared.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{collections::HashSet, fs, path::Path, sync::Arc, time::Duration};
 
 use blixard_rpc::{Result, Status};
-use tokio::sync::{OwnedMutexGuard, oneshot};
+use futures_util::future::join_all;
+use iroh_blobs::{Hash, api::blobs::BlobStatus};
+use tokio::{
+    sync::{OwnedMutexGuard, oneshot},
+    time::{sleep, timeout},
+};
 
 use super::{
     in_use::Held,
@@ -63,16 +68,6 @@ impl ImageStore {
         self.remove(deletion_lock, Some(hash)).await
     }
 
-    /// Deletes the content of a transfer that has just ended.
-    pub(crate) async fn discard(&self, deletion_lock: &DeletionLock, hash: Word) -> Result<()> {
-        self.delete(deletion_lock, hash).await?;
-        // When a partial content becomes idle, iroh-blobs syncs it and then writes its bitfield,
-        // possibly after the deletion. A request for the same content waits for that write.
-        let _ = self.store().observe(hash).await;
-        let bitfield = self.0.paths.bitfield_path(&hash.into());
-        blocking(move || drop(fs::remove_file(bitfield))).await
-    }
-
     /// Deletes all content that is neither recorded nor in use.
     ///
     /// # Cancel safety
@@ -84,30 +79,60 @@ impl ImageStore {
     }
 
     async fn remove(&self, deletion_lock: &DeletionLock, deleting: Option<Word>) -> Result<()> {
-        let (deletion_lock, collect) = (
-            DeletionLock(Arc::clone(&deletion_lock.0)),
-            self.0.collect.clone(),
-        );
-        let in_use = self.0.in_use.clone();
+        let deletion_lock = DeletionLock(Arc::clone(&deletion_lock.0));
+        let storage = self.clone();
         let collecting = tokio::spawn(async move {
+            let in_use = &storage.0.in_use;
             in_use.state().deleting = deleting;
-            let (done, is_done) = oneshot::channel();
-            let collected = async {
-                collect.send(done).await.ok()?;
-                let is_done = tokio::time::timeout(COLLECT_PATIENCE, is_done).await;
-                is_done.ok()?.ok()
-            };
-            let collected = collected.await;
+            let collected = timeout(COLLECT_PATIENCE, storage.run_collector()).await;
             // The same content may be fetched again later, and must then be protected as usual.
             in_use.state().deleting = None;
             drop(deletion_lock);
-            collected
+            collected.ok()?
         });
         collecting.await.ok().flatten().ok_or_else(|| {
             Status::unavailable(
                 "the deletion of image content has failed: check the log for errors and restart the daemon",
             )
         })
+    }
+
+    /// Runs the garbage collector, and removes what the blob store keeps of the deleted content.
+    ///
+    /// iroh-blobs has a task for each content with open requests, and a deletion bypasses that task.
+    /// The task still reports the deleted pieces, and writes their bitfield when it ends.
+    async fn run_collector(&self) -> Option<()> {
+        let mut deleted = self.stored().await?;
+        let (done, is_done) = oneshot::channel();
+        self.0.collect.send(done).await.ok()?;
+        is_done.await.ok()?;
+        let kept = self.stored().await?;
+        deleted.retain(|hash| !kept.contains(hash));
+        let forgotten = join_all(deleted.into_iter().map(|hash| self.forgotten(hash)));
+        // After a timeout, the next deletion or start removes the bitfield.
+        let _ = timeout(READER_PATIENCE, forgotten).await;
+        let folder = self.0.paths.data_path.clone();
+        blocking(move || remove_orphaned_bitfields(&folder))
+            .await
+            .ok()
+    }
+
+    async fn stored(&self) -> Option<HashSet<Hash>> {
+        let hashes = self.store().list().hashes().await.ok()?;
+        Some(hashes.into_iter().collect())
+    }
+
+    /// Waits until the task of a deleted content has ended, or the content was added again.
+    ///
+    /// The store has no event for this. Only a new task reports no pieces, and it starts after the
+    /// old task has written its bitfield.
+    async fn forgotten(&self, hash: Hash) {
+        let store = self.store();
+        while store.observe(hash).await.is_ok_and(|it| !it.is_empty())
+            && matches!(store.status(hash).await, Ok(BlobStatus::NotFound))
+        {
+            sleep(READER_POLL).await;
+        }
     }
 }
 
@@ -128,22 +153,109 @@ impl Drop for Reading {
     }
 }
 
+/// Removes bitfields without content. If the same image were fetched again and the node crashed, such
+/// a file would claim pieces that have not arrived.
+fn remove_orphaned_bitfields(folder: &Path) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let is_bitfield = path.extension().is_some_and(|it| it == "bitfield");
+        if is_bitfield && !path.with_extension("data").exists() {
+            // The next deletion tries again.
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
+/// Maximum time that a deletion waits for open requests. A peer that stops reading must not hold it up.
+const READER_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Time between two checks for open requests.
+const READER_POLL: Duration = Duration::from_millis(10);
+
 /// Maximum duration of a deletion.
 const COLLECT_PATIENCE: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
+    use std::path::PathBuf;
+
+    use futures_util::{FutureExt as _, StreamExt as _};
+    use iroh_blobs::{
+        protocol::{ChunkRanges, ChunkRangesExt as _},
+        store::mem::MemStore,
+    };
 
     use super::*;
     use crate::image::{config::ImageConfig, gate::Gate};
 
+    async fn open(name: &str) -> (ImageStore, PathBuf) {
+        let folder = std::env::temp_dir().join(format!("blixard-{name}-{}", std::process::id()));
+        let storage = ImageStore::open(ImageConfig::new(&folder), Gate::default());
+        (storage.await.unwrap(), folder)
+    }
+
+    /// Stores the first half of a content, as an interrupted transfer does.
+    async fn add_half(storage: &ImageStore, byte: u8) -> Hash {
+        let source = MemStore::new();
+        let hash = source.add_bytes(vec![byte; 128 << 10]).await.unwrap().hash;
+        let half = ChunkRanges::bytes(..64_u64 << 10);
+        let data = source.export_bao(hash, half.clone()).bao_to_vec().await;
+        let added = storage.store().import_bao_bytes(hash, half, data.unwrap());
+        added.await.unwrap();
+        hash
+    }
+
+    #[tokio::test]
+    async fn a_request_that_ends_after_the_deletion_leaves_no_bitfield() {
+        let (storage, folder) = open("bitfield").await;
+        let paths = &storage.0.paths;
+        for is_named in [true, false] {
+            let hash = add_half(&storage, is_named.into()).await;
+            let mut request = Box::pin(storage.store().observe(hash).stream().await.unwrap());
+            assert!(!request.next().await.unwrap().is_empty());
+            let lock = storage.lock_deletion().await;
+            let deletion = async {
+                let named = is_named.then(|| *hash.as_bytes());
+                storage.remove(&lock, named).await.unwrap();
+                storage.store().observe(hash).await.unwrap()
+            };
+            let (pieces, ()) = tokio::join!(deletion, async {
+                while paths.data_path(&hash).exists() {
+                    sleep(READER_POLL).await;
+                }
+                sleep(20 * READER_POLL).await;
+                drop(request);
+            });
+            storage.store().wait_idle().await.unwrap();
+            let left: Vec<_> = fs::read_dir(&paths.data_path).unwrap().collect();
+            assert!(left.is_empty(), "{left:?}");
+            assert!(pieces.is_empty(), "a new transfer would skip {pieces:?}");
+        }
+        storage.close().await;
+        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[tokio::test]
+    async fn only_bitfields_without_content_are_removed() {
+        let (storage, folder) = open("orphans").await;
+        let partial = add_half(&storage, 1).await;
+        let _held = storage.hold(*partial.as_bytes());
+        storage.store().wait_idle().await.unwrap();
+        let [kept, orphan] =
+            [partial, Hash::new("gone")].map(|it| storage.0.paths.bitfield_path(&it));
+        fs::copy(&kept, &orphan).unwrap();
+        storage
+            .collect(&storage.lock_deletion().await)
+            .await
+            .unwrap();
+        assert!(kept.exists() && !orphan.exists());
+        storage.close().await;
+        fs::remove_dir_all(folder).unwrap();
+    }
+
     #[tokio::test]
     async fn a_cancelled_deletion_leaves_no_content_marked_for_deletion() {
-        let folder = format!("blixard-collect-{}", std::process::id());
-        let folder = std::env::temp_dir().join(folder);
-        let storage = ImageStore::open(ImageConfig::new(&folder), Gate::default());
-        let storage = storage.await.unwrap();
+        let (storage, folder) = open("collect").await;
         let deletion_lock = storage.lock_deletion().await;
         // Poll the future once and then drop it.
         assert!(
