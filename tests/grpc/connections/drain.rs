@@ -111,6 +111,23 @@ fn last_stream(goaway: &frames::Frame) -> u32 {
 /// A client that has just connected gets the time to send its first call, and the server answers this call.
 #[tokio::test]
 async fn a_new_connection_may_still_send_its_first_call() {
+    check_first_call_after(Duration::ZERO).await;
+}
+
+/// On a busy machine, seconds can pass between the connection and the first bytes of a client.
+#[tokio::test]
+async fn a_stalled_client_may_still_send_its_first_call() {
+    check_first_call_after(Duration::from_secs(2)).await;
+}
+
+#[tokio::test]
+async fn a_silent_connection_does_not_take_the_whole_grace_period() {
+    let (server, _) = serve().await;
+    let _silent = frames::Raw::silent(&server).await;
+    soon(server.shutdown(LONG)).await;
+}
+
+async fn check_first_call_after(stall: Duration) {
     let (server, _) = serve().await;
     let mut accepted = frames::Raw::silent(&server).await;
     while server.connections() < 1 {
@@ -119,7 +136,7 @@ async fn a_new_connection_may_still_send_its_first_call() {
     // The server task has not run since this client connected, so the connection is still in the backlog.
     let mut in_backlog = frames::Raw::silent(&server).await;
     let shutdown = tokio::spawn(server.shutdown(LONG));
-    tokio::task::yield_now().await;
+    tokio::time::sleep(stall).await;
     let opening = [
         Bytes::from_static(frames::PREFACE),
         frames::frame(Kind::SETTINGS, 0, 0, &[]),

@@ -19,12 +19,12 @@ use super::http1;
 use super::{
     connection::UNKNOWN_PEER,
     http2,
-    shutdown::NEXT_CALL_TIMEOUT,
+    shutdown::STALL_TIMEOUT,
     state::{OpenConnection, ServerState},
 };
-use crate::call::HttpCaller;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
+use crate::{call::HttpCaller, status::OneLine};
 use crate::{
     call::{Peer, Standing},
     link::drain_begins,
@@ -56,7 +56,7 @@ where
     let (pending, evicted) = shared.pending_connections.add(ClientGroup::of(&peer));
     tokio::select! {
         begun = begin(open, pending, security, io, peer) => if let Err(error) = begun {
-            tracing::debug!(peer = %address, %error, "a connection ended before its first call");
+            tracing::debug!(peer = %address, error = %OneLine(&error), "a connection ended before its first call");
         },
         Ok(()) = evicted => if let Some(left_out) = shared.refused_connections.permit() {
             tracing::warn!(
@@ -81,7 +81,7 @@ where
 {
     let shared = open.shared().clone();
     let mut server = shared.drained();
-    let time_for_silence = Instant::now() + NEXT_CALL_TIMEOUT;
+    let time_for_silence = Instant::now() + STALL_TIMEOUT;
     let socket = of_socket(&io, &peer);
     let mut io = Rewind::new(io);
     tokio::select! {

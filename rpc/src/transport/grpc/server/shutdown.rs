@@ -30,8 +30,12 @@ const GATHER: Duration = Duration::from_millis(25);
 /// Time between the GOAWAY and the first responses after it, in which the client can process the GOAWAY.
 const TAKE_NOTE: Duration = Duration::from_millis(10);
 
-/// Time limit for the client's response to the ping between the two GOAWAY frames of a drain. grpc-go uses the same value.
-const PONG_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that a shutdown waits for a stalled client: for its first bytes, or for its response to the
+/// ping between the two GOAWAY frames. grpc-go uses the same value for the ping.
+///
+/// If a connection closes before its handshake, clients take the whole address for unreachable. They
+/// fail their calls and back off, even if a successor listens there.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Next step in the shutdown of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,7 +187,7 @@ impl ConnectionShutdown {
                 Some((Step::Drain, at))
             }
             Some((Step::Drain, since)) => {
-                let at = since + PONG_TIMEOUT;
+                let at = since + STALL_TIMEOUT;
                 abort
                     .filter(|(_, abort_at)| *abort_at <= at)
                     .or(Some((Step::CloseIdle, at)))
