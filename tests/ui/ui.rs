@@ -7,12 +7,31 @@ use std::process::Command;
 /// Version of rustc that printed the messages in `fail/`. Change this version before you update the messages with another compiler.
 const WRITTEN_WITH: &str = "1.95";
 
-#[test]
-fn valid_programs_run() {
-    trybuild::TestCases::new().pass("pass/*.rs");
+/// Declares the valid programs. As modules they are built at once, with the dependencies of the tests.
+macro_rules! valid_programs {
+    ($($name:ident)*) => {
+        pub mod pass {
+            $(pub mod $name;)*
+        }
+
+        #[test]
+        fn every_valid_program_is_a_module() {
+            for file in std::fs::read_dir("pass").unwrap() {
+                let name = file.unwrap().file_name().into_string().unwrap();
+                let declared = ["forbidden_lints.rs", $(concat!(stringify!($name), ".rs")),*];
+                assert!(declared.contains(&&*name), "add {name} to `valid_programs!`");
+            }
+        }
+    };
 }
 
-/// Separate from the valid programs, because trybuild checks all programs at once if none of them has to run.
+valid_programs! {
+    arguments attributes automock colliding_names conditional_methods context default_bodies empty
+    evolved facade generic_over_the_trait hygiene inside_a_function many_methods
+    messages other_names own_deref own_error rpc_error serde services_that_call_each_other shapes
+    values visibility
+}
+
 #[test]
 fn mistakes_are_explained() {
     let compiler = compiler();

@@ -18,6 +18,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) name: Option<String>,
     pub(crate) prefix: Option<Ident>,
     pub(crate) file_descriptor_set: Option<TokenStream>,
+    pub(crate) without_deref: bool,
 }
 
 /// Settings in `#[rpc(..)]` on a method.
@@ -54,6 +55,8 @@ pub(crate) fn service_settings(tokens: TokenStream, errors: &Errors) -> ServiceS
             }
         } else if setting.is("file_descriptor_set") {
             out.file_descriptor_set = setting.expression("pb::FILE_DESCRIPTOR_SET", errors);
+        } else if setting.is("without_deref") {
+            out.without_deref = setting.flag(errors);
         } else if setting.is("crate") {
             // `Runtime` reads the value.
             setting.expression("facade::rpc", errors);
@@ -157,7 +160,14 @@ pub(crate) fn variant_settings<'a>(
     out
 }
 
-const SERVICE_KEYS: &[&str] = &["package", "name", "prefix", "file_descriptor_set", "crate"];
+const SERVICE_KEYS: &[&str] = &[
+    "package",
+    "name",
+    "prefix",
+    "file_descriptor_set",
+    "without_deref",
+    "crate",
+];
 
 const SERVICE_EXAMPLE: &str = r#"package = "demo.v1", name = "Greeter""#;
 

@@ -35,7 +35,7 @@ pub(crate) fn attribute(settings: TokenStream, item: TokenStream) -> TokenStream
     if errors.is_empty() {
         expand::service(&service)
     } else {
-        errors.with(expand::fallback(&input, &service.prefix))
+        errors.with(expand::fallback(&input, &service))
     }
 }
 

@@ -20,6 +20,8 @@ pub(crate) struct Service {
     pub(crate) full_name: String,
     /// Expression for the descriptor set of an existing `.proto` file.
     pub(crate) file_descriptor_set: Option<TokenStream>,
+    /// Whether the client leaves `Deref` to the program.
+    pub(crate) without_deref: bool,
     pub(crate) methods: Vec<Method>,
 }
 

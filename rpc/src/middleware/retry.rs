@@ -35,6 +35,9 @@ pub struct Retry {
 
 impl Retry {
     /// Creates a layer with up to four attempts. The delay before the second attempt is 50 to 100 ms and doubles up to 2 s.
+    ///
+    /// A call with a deadline waits for an unreachable server until that deadline. With
+    /// `Retry::new().max_attempts(4)`, it fails with `UNAVAILABLE` after the fourth attempt instead.
     #[must_use]
     pub const fn new() -> Self {
         Self {

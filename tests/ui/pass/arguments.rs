@@ -69,6 +69,7 @@ impl Arguments for Real {
     }
 }
 
+#[test]
 fn main() {
     blixard_rpc::block_on(async {
         let client = ArgumentsClient::new(ArgumentsServer::new(Real));

@@ -82,6 +82,7 @@ enum Failure {
     Other(Status),
 }
 
+#[test]
 fn main() {
     blixard_rpc::block_on(call_all());
     let detail = FailureDetail { line: 4 };

@@ -55,6 +55,7 @@ impl Conditional for Real {
     }
 }
 
+#[test]
 fn main() {
     blixard_rpc::block_on(async {
         let client = ConditionalClient::new(ConditionalServer::new(Real));

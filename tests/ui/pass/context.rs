@@ -39,6 +39,7 @@ impl Who for Real {
     async fn nothing(&self, _: &Context) {}
 }
 
+#[test]
 fn main() {
     blixard_rpc::block_on(async {
         let client = WhoClient::new(WhoServer::new(Real));

@@ -6,14 +6,14 @@ mod facade {
 
 use facade::rpc::{Result, iroh_service};
 
-#[facade::rpc::message(crate = crate::facade::rpc)]
+#[facade::rpc::message(crate = crate::pass::facade::facade::rpc)]
 #[derive(Clone, Debug, PartialEq)]
 struct Job {
     id: u64,
     kind: Option<Kind>,
 }
 
-#[facade::rpc::message(crate = crate::facade::rpc)]
+#[facade::rpc::message(crate = crate::pass::facade::facade::rpc)]
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Short,
@@ -22,7 +22,7 @@ enum Kind {
 }
 
 #[derive(Debug, facade::rpc::RpcError)]
-#[rpc(package = "jobs.v1", crate = crate::facade::rpc)]
+#[rpc(package = "jobs.v1", crate = crate::pass::facade::facade::rpc)]
 enum JobError {
     #[rpc(code = "NOT_FOUND", message = "no job {id}")]
     Missing { id: u64 },
@@ -30,7 +30,7 @@ enum JobError {
     Other(facade::rpc::Status),
 }
 
-#[iroh_service(package = "jobs.v1", crate = crate::facade::rpc)]
+#[iroh_service(package = "jobs.v1", crate = crate::pass::facade::facade::rpc)]
 trait Jobs {
     async fn find(&self, id: u64, kind: Option<Kind>) -> Result<Job, JobError>;
 }
@@ -46,6 +46,7 @@ impl Jobs for Mine {
     }
 }
 
+#[test]
 fn main() {
     let client = JobsClient::new(JobsServer::new(Mine));
     let job = facade::rpc::block_on(client.find(3, Some(Kind::Short))).unwrap();

@@ -38,6 +38,7 @@ async fn ask<C: Clock>(clock: C) -> u64 {
     is_send(clock.now()).await.unwrap()
 }
 
+#[test]
 fn main() {
     blixard_rpc::block_on(is_send(async {
         assert_eq!(ask(Real).await, 1);

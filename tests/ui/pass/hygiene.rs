@@ -110,6 +110,7 @@ mod without_prelude {
     }
 }
 
+#[test]
 fn main() {
     use user::Hygiene as _;
 

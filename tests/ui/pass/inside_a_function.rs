@@ -26,6 +26,7 @@ mod b {
     );
 }
 
+#[test]
 fn main() {
     use blixard_rpc::{Result, Streaming, iroh_service};
 

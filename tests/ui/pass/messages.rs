@@ -97,6 +97,7 @@ struct Aliases {
     by_id: BTreeMap<Id, Level>,
 }
 
+#[test]
 fn main() {
     #[message]
     struct InAFunction {

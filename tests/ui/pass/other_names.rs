@@ -39,6 +39,7 @@ impl MachineClient {
     }
 }
 
+#[test]
 fn main() -> Outcome<()> {
     let proto = MachineService::descriptor().proto().unwrap();
     assert!(proto.contains("service Vm {") && proto.contains("message VmAddRequest {"), "{proto}");

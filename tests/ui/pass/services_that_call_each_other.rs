@@ -44,6 +44,7 @@ impl Pong for Right {
     }
 }
 
+#[test]
 fn main() {
     let table = Arc::new(Table::default());
     let ping = Channel::new(PingServer::new(Left(Arc::clone(&table))));

@@ -87,6 +87,7 @@ async fn all(greeter: &impl Greeter) {
     );
 }
 
+#[test]
 fn main() {
     blixard_rpc::block_on(async {
         let channel = Memory::new(Router::new().add(GreeterServer::new(MyGreeter::default())));

@@ -52,6 +52,7 @@ mod outer {
     }
 }
 
+#[test]
 fn main() {
     use outer::inner::Wide as _;
     blixard_rpc::block_on(async {

@@ -25,11 +25,8 @@ pub(super) fn client(service: &Service) -> TokenStream {
             .iter()
             .any(|name| it.signature.ident.unraw() == name)
     };
-    let base = service
-        .methods
-        .iter()
-        .any(is_in_base)
-        .then(|| quote!(; without_base));
+    let without_base = service.without_deref || service.methods.iter().any(is_in_base);
+    let base = without_base.then(|| quote!(; without_base));
     quote! {
         ::blixard_rpc::__client!(#vis #client #connect #base);
         impl<__C: __rpc::Dispatch + __rpc::Clone> #ident for #client<__C> {

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Generates the trait with stubs.
-pub(crate) fn fallback(input: &RawTrait, prefix: &Ident) -> TokenStream {
+pub(crate) fn fallback(input: &RawTrait, parsed: &model::Service) -> TokenStream {
     let RawTrait {
         vis,
         modifiers,
@@ -45,8 +45,8 @@ pub(crate) fn fallback(input: &RawTrait, prefix: &Ident) -> TokenStream {
         RawItem::Other(tokens) | RawItem::Broken(tokens) => tokens.clone(),
     });
     let supertraits = supertraits.iter();
-    let names = service::names(vis, ident, prefix, &ident.to_string(), &[]);
-    let implementations = implementations(input, prefix);
+    let names = service::names(vis, ident, &parsed.prefix, &ident.to_string(), &[]);
+    let implementations = implementations(input, parsed);
     quote! {
         #(#attrs)*
         #vis #modifiers trait #ident #generics:
@@ -65,17 +65,18 @@ pub(crate) fn fallback(input: &RawTrait, prefix: &Ident) -> TokenStream {
 }
 
 /// Generates stubs of the implementations of the marker type and the client, as far as the mistakes allow.
-fn implementations(input: &RawTrait, prefix: &Ident) -> TokenStream {
+fn implementations(input: &RawTrait, parsed: &model::Service) -> TokenStream {
     let RawTrait { vis, ident, .. } = input;
-    let client = model::client(prefix);
-    let marker = model::marker(prefix);
+    let client = parsed.client();
+    let marker = parsed.marker();
+    let base = parsed.without_deref.then(|| quote!(; without_base));
     let own = quote! {
         impl #marker {
             #vis fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 ::core::unreachable!()
             }
         }
-        ::blixard_rpc::__client!(#vis #client, connect);
+        ::blixard_rpc::__client!(#vis #client, connect #base);
     };
     if !input.generics.params.is_empty() {
         return own;

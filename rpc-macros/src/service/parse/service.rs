@@ -49,6 +49,7 @@ pub(crate) fn service(input: &RawTrait, settings: TokenStream, errors: &Errors) 
             None => name,
         },
         file_descriptor_set: settings.file_descriptor_set,
+        without_deref: settings.without_deref,
         methods,
     }
 }
