@@ -35,7 +35,7 @@ pub(crate) async fn check(remote: &Remote) {
 }
 
 fn warn(event: &str, reason: &str) {
-    tracing::warn!("{event}: {}", OneLine(reason));
+    tracing::warn!("{}: {}", OneLine(&event), OneLine(&reason));
 }
 
 /// A warning that callers can cause. It appears at most every ten seconds.

@@ -536,11 +536,11 @@ fn record_start(events: &Events, config: &NodeConfig, file: &Path) {
         .unwrap_or_default()
         .split_once('\n')
     {
-        let what = OneLine(archive);
         tracing::info!(
             kind = "audit",
             caller = user,
-            "the node was restored from {what}"
+            "the node was restored from {}",
+            OneLine(&archive)
         );
         // Otherwise the line appears again.
         let _ = std::fs::remove_file(restored);

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use blixard_rpc::status::OneLine;
 use bytes::Bytes;
 
 /// Snapshot to be uploaded.
@@ -139,7 +140,7 @@ impl Drop for TemporaryFile {
         if let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = ?self.path, %error, "cannot remove the file of an incoming snapshot");
+            tracing::warn!(path = ?self.path, error = %OneLine(&error), "cannot remove the file of an incoming snapshot");
         }
     }
 }

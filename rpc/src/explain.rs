@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::platform::print_warning;
+use crate::{one_line::OneLine, platform::print_warning};
 
 /// Describes a peer that has not answered in time.
 pub(crate) fn no_answer(limit: Duration) -> String {
@@ -38,8 +38,8 @@ pub(crate) fn not_bound(address: std::net::SocketAddr, error: &std::io::Error) -
 /// Warns of a setting or a fault that the operator should correct. Programs without a log also show the warning.
 pub(crate) fn warn(reason: &str) {
     if tracing::enabled!(tracing::Level::WARN) {
-        tracing::warn!("{reason}");
+        tracing::warn!("{}", OneLine(reason));
     } else {
-        print_warning(reason);
+        print_warning(&OneLine(reason).to_string());
     }
 }

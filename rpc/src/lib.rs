@@ -146,6 +146,7 @@ mod events;
 mod explain;
 #[cfg(any(feature = "iroh", all(feature = "config", feature = "grpc-tls")))]
 mod key_file;
+mod one_line;
 mod padded;
 mod places;
 mod platform;

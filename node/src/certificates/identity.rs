@@ -170,8 +170,7 @@ fn attempt(certificate: &Path, authority: &Path, valid: Duration) -> Duration {
             until
         }
         Err(error) => {
-            let problem = OneLine(&error);
-            tracing::warn!("{problem}");
+            tracing::warn!("{}", OneLine(&error));
             return RETRY_INTERVAL;
         }
     };

@@ -203,8 +203,14 @@ impl Gate {
     /// Logs an action of the peer with this key.
     pub(crate) fn audit(&self, key: Option<&str>, action: &str) {
         let key = key.unwrap_or("unknown");
-        let (caller, what) = (OneLine(self.name_of(key)), OneLine(action));
-        tracing::info!(kind = "audit", caller = key, "{caller} {what}");
+        let caller = self.name_of(key);
+        tracing::info!(
+            kind = "audit",
+            caller = key,
+            "{} {}",
+            OneLine(&caller),
+            OneLine(&action)
+        );
     }
 
     /// Returns the id that a caller had, if it is a removed node.

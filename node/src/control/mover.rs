@@ -165,9 +165,9 @@ pub(crate) async fn drive(shared: &Shared, own: OwnReport<'_>) {
             next = step(shared, own, plan) => next,
             () = outdated => continue,
         };
-        let what = OneLine(next.log.last().cloned().unwrap_or_default());
+        let what = next.log.last().cloned().unwrap_or_default();
         match store(shared, next).await {
-            Ok(()) => tracing::info!(kind = "transport", "{what}"),
+            Ok(()) => tracing::info!(kind = "transport", "{}", OneLine(&what)),
             // The next leader repeats the step.
             Err(_) => sleep(PAUSE).await,
         }

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
-use blixard_rpc::{dispatch::BoxFuture, observe::Metrics};
+use blixard_rpc::{dispatch::BoxFuture, observe::Metrics, status::OneLine};
 use http_body_util::Full;
 use hyper::{
     Request, Response, StatusCode,
@@ -90,7 +90,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 // For example, the process has no free file descriptors.
-                tracing::warn!(%error, "a connection for metrics could not be accepted");
+                tracing::warn!(error = %OneLine(&error), "a connection for metrics could not be accepted");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }

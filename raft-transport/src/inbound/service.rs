@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Code, Context, Peer as Caller, Result, Status, Streaming};
+use blixard_rpc::{Code, Context, Peer as Caller, Result, Status, Streaming, status::OneLine};
 use blixard_services::raft::{
     MessageBatch, MessageReceipt, Raft, RaftMessage, RaftRequest, SnapshotPart, SnapshotProgress,
 };
@@ -308,7 +308,7 @@ impl TransportState {
 
     fn refuse(&self, reason: Refused, caller: &Caller, status: Status) -> Status {
         self.refused.of(reason).add(1);
-        tracing::debug!(%caller, reason = reason.name(), %status, "refused");
+        tracing::debug!(caller = %OneLine(&caller), reason = reason.name(), %status, "refused");
         status
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use blixard_rpc::{Result, Streaming};
+use blixard_rpc::{Result, Streaming, status::OneLine};
 use blixard_services::{
     node::Condition,
     status::{
@@ -107,7 +107,7 @@ where
             folder.stop_waiting();
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the engine failed to shut down");
+            tracing::warn!(error = %OneLine(&error), "the engine failed to shut down");
         }
     }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Result, Status, Streaming};
+use blixard_rpc::{Result, Status, Streaming, status::OneLine};
 use futures_util::StreamExt;
 use openraft::{
     Raft, RaftTypeConfig,
@@ -225,7 +225,7 @@ where
         });
         let opened = opened.await.map_err(io::Error::other).flatten();
         let snapshot = opened.map_err(|error| {
-            tracing::error!(from, %error, "a member has sent a damaged snapshot: check its disk");
+            tracing::error!(from, error = %OneLine(&error), "a member has sent a damaged snapshot: check its disk");
             Status::data_loss(format!("the snapshot is damaged: {error}"))
         })?;
         let barrier = AppendEntriesRequest::<C> {

@@ -181,7 +181,7 @@ impl Folder {
         *lock(&self.0.expected) = Some(expected);
         let problem = self.lost(me, expected);
         if self.0.lost_line.permit().is_some() {
-            tracing::error!("{problem}");
+            tracing::error!("{}", OneLine(&problem));
         }
         Err(Status::failed_precondition(problem))
     }
@@ -230,7 +230,7 @@ impl Folder {
             && self.0.doubt_line.permit().is_some()
         {
             let problem = self.doubted(electorate.me);
-            tracing::warn!("{problem}");
+            tracing::warn!("{}", OneLine(&problem));
         }
     }
 

@@ -9,6 +9,7 @@ use std::{
     thread,
 };
 
+use blixard_rpc::status::OneLine;
 use openraft::{RaftTypeConfig, storage::IOFlushed};
 use redb::{Database, ReadableTable, TableDefinition, WriteTransaction};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -134,7 +135,7 @@ impl<C: RaftTypeConfig> Writer<C> {
             && self.committed.is_some()
             && let Err(error) = self.commit(Vec::new())
         {
-            tracing::warn!(%error, "the committed log id was not written when the log was closed");
+            tracing::warn!(error = %OneLine(&error), "the committed log id was not written when the log was closed");
         }
     }
 

@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Result, Status, status::OneLine};
 use blixard_services::{
     paced_file::SYNC_BYTES,
     raft::{RaftMessage, SnapshotBegin, SnapshotChunk, SnapshotEnd},
@@ -295,7 +295,7 @@ const SUFFIX: &str = ".part";
 const PIECE_BYTES: usize = 64 * 1024;
 
 fn cannot(what: &str, path: &Path, error: &io::Error) -> Status {
-    tracing::warn!(?path, %error, "cannot {what} a file for a snapshot");
+    tracing::warn!(?path, error = %OneLine(&error), "cannot {} a file for a snapshot", OneLine(&what));
     // The message omits the path, because local file names must not reach the peer.
     Status::internal(format!("cannot {what} a file for the snapshot: {error}"))
 }

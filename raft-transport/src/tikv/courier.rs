@@ -6,7 +6,7 @@ use crate::{
     Class, Dropped, Engine, Event, MemberId, OutgoingSnapshot, Peer, RaftMessage, ReceivedSnapshot,
     Standing, Transport,
 };
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Result, Status, status::OneLine};
 use raft::{
     SnapshotStatus,
     eraftpb::{Message, MessageType},
@@ -78,7 +78,7 @@ impl Courier {
             }
         });
         if let Err(error) = sent {
-            tracing::debug!(peer = peer.id(), ?kind, %error, "a message was not sent");
+            tracing::debug!(peer = peer.id(), ?kind, error = %OneLine(&error), "a message was not sent");
             self.report_lost(peer.id(), kind);
         }
     }
@@ -108,7 +108,7 @@ impl Courier {
             let status = match sent {
                 Ok(()) => SnapshotStatus::Finish,
                 Err(error) => {
-                    tracing::debug!(peer = peer.id(), %error, "a snapshot was not sent");
+                    tracing::debug!(peer = peer.id(), error = %OneLine(&error), "a snapshot was not sent");
                     SnapshotStatus::Failure
                 }
             };

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use blixard_rpc::status::OneLine;
 use raft::{Error, RawNode, SnapshotStatus, Storage, eraftpb::Message};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -38,7 +39,7 @@ impl Input {
                         | Error::StepPeerNotFound
                         | Error::ProposalDropped),
                     ) => {
-                        tracing::debug!(from, ?kind, %error, "the engine does not accept a message")
+                        tracing::debug!(from, ?kind, error = %OneLine(&error), "the engine does not accept a message")
                     }
                     stepped => return stepped,
                 }

@@ -5,7 +5,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use crate::status::{Result, Status};
+use crate::status::{OneLine, Result, Status};
 
 /// Runs `code`, which messages call `name`, and catches a panic. Asserting unwind safety is correct
 /// because the code is not run again after a panic.
@@ -25,7 +25,7 @@ fn panicked(path: &str, name: &str, payload: Box<dyn Any + Send>) -> Status {
         Ok(status) => status.with_accepted(),
         Err(payload) => {
             let what = format!("the {name} panicked");
-            tracing::error!(path, panic = panic_message(&*payload), "{what}");
+            tracing::error!(path, panic = panic_message(&*payload), "{}", OneLine(&what));
             Status::unknown(what)
         }
     }

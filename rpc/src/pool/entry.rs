@@ -24,7 +24,7 @@ use crate::{
     explain::no_answer,
     platform::{Instant, sleep, sleep_until, spawn, timeout},
     random::random_u64,
-    status::{Result, Status},
+    status::{OneLine, Result, Status},
 };
 
 pub(super) struct Entry<C: Connect> {
@@ -405,7 +405,7 @@ async fn dial_and_watch<C: Connect>(
     };
     drop(connect);
     if let Err(reason) = &result {
-        tracing::debug!(?peer, attempt, %reason, "the attempt to connect failed");
+        tracing::debug!(?peer, attempt, reason = %OneLine(&reason), "the attempt to connect failed");
     }
     let connection = result.as_ref().ok().cloned();
     fail_on_drop.disarm();
@@ -420,7 +420,7 @@ async fn dial_and_watch<C: Connect>(
     loop {
         tokio::select! {
             reason = &mut closed => {
-                tracing::debug!(?peer, attempt, %reason, "the connection takes no new calls");
+                tracing::debug!(?peer, attempt, reason = %OneLine(&reason), "the connection takes no new calls");
                 entry.upgrade()?.closed(attempt, reason);
                 return Some(since.elapsed());
             }

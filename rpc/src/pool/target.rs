@@ -20,7 +20,7 @@ use crate::{
     method::ServiceDescriptor,
     random::random_u64,
     retry::Throttle,
-    status::{Result, Status},
+    status::{OneLine, Result, Status},
 };
 use crate::{
     observe::LogLimiter,
@@ -524,7 +524,7 @@ impl<C: Connect> Target<C> {
                 self.replace(&mut known.entries, peers)
             }
             Err(reason) => {
-                tracing::debug!(peer = ?self.peer, %reason, "the name cannot be looked up");
+                tracing::debug!(peer = ?self.peer, reason = %OneLine(&reason), "the name cannot be looked up");
                 known.failures = known.failures.saturating_add(1);
                 let delay = self.config.backoff.delay(known.failures, random_u64());
                 known.look_up = LookUp::Failed {

@@ -32,7 +32,7 @@ use crate::{
     },
     padded::Padded,
     places::Places,
-    status::{Result, Status},
+    status::{OneLine, Result, Status},
     wire::{Hello, MethodRef, RequestHead, WireError},
 };
 use crate::{
@@ -354,7 +354,7 @@ impl<L: Link> State<L> {
     /// Closes the connection because the server violated the protocol.
     pub(super) fn break_protocol(&self, error: &WireError) {
         let status = wire_status(Side::Client, error);
-        tracing::warn!(peer = %self.link.peer(), %error, "the server broke the protocol: closing the connection");
+        tracing::warn!(peer = %self.link.peer(), error = %OneLine(&error), "the server broke the protocol: closing the connection");
         self.fail(status);
         self.link.close(CloseCode::Protocol, &error.to_string());
     }

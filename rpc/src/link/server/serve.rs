@@ -21,6 +21,7 @@ use crate::{
         stream::{FrameReader, ReadError},
     },
     platform::{Instant, JoinSet, sleep, sleep_until, timeout_at},
+    status::OneLine,
     wire::{FrameType, Hello, WireError},
 };
 
@@ -191,7 +192,7 @@ fn probe<L: Link, D: Dispatch>(state: &State<L, D>) {
 }
 
 fn log_end<L: Link>(link: &L, broken: &Broken) {
-    tracing::debug!(peer = %link.peer(), reason = %broken, "the connection ended");
+    tracing::debug!(peer = %link.peer(), reason = %OneLine(&broken), "the connection ended");
 }
 
 /// Aborts the handlers of all calls at the end of the connection.

@@ -18,7 +18,7 @@ use crate::{
         services::Services,
     },
     method::Priority,
-    status::Status,
+    status::{OneLine, Status},
     wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
 };
 use crate::{platform::Instant, size_limits::SizeLimits};
@@ -283,7 +283,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     /// Closes the connection because the client violated the protocol.
     pub(super) fn break_protocol(&self, error: &WireError) {
-        tracing::warn!(peer = %self.link.peer(), %error, "the peer broke the protocol: closing its connection");
+        tracing::warn!(peer = %self.link.peer(), error = %OneLine(&error), "the peer broke the protocol: closing its connection");
         self.link.close(CloseCode::Protocol, &error.to_string());
     }
 

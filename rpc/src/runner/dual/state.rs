@@ -23,7 +23,7 @@ use crate::{
     platform::{Instant, timeout_at},
     random::random_u64,
     runner::{Migration, Prefer, Transport},
-    status::{Result, Status},
+    status::{OneLine, Result, Status},
 };
 
 /// Time for which a redirect is followed before one call tries the preferred side again.
@@ -439,7 +439,7 @@ const MAX_REDIRECTS: usize = 1024;
 fn log_event(event: &Event) {
     match event {
         Event::Away(transport, reason) => {
-            tracing::warn!(transport = transport.name(), %reason, "a transport is away");
+            tracing::warn!(transport = transport.name(), reason = %OneLine(&reason), "a transport is away");
         }
         Event::Back(transport) => {
             tracing::info!(transport = transport.name(), "a transport is back");

@@ -12,7 +12,7 @@ use std::{
     time::SystemTime,
 };
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Result, Status, status::OneLine};
 use iroh_blobs::{
     Hash,
     store::fs::{
@@ -325,7 +325,7 @@ impl ImageStore {
         }
         let shut = self.0.store.shutdown().await;
         if let Err(error) = &shut {
-            tracing::warn!(%error, "the store of images was not closed cleanly");
+            tracing::warn!(error = %OneLine(&error), "the store of images was not closed cleanly");
         }
         self.0.closed.store(shut.is_ok(), Ordering::SeqCst);
         self.0.records.close().await;

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Code, Result, Status};
+use blixard_rpc::{Code, Result, Status, status::OneLine};
 use tokio::{
     sync::{oneshot, watch},
     time::sleep,
@@ -298,7 +298,7 @@ impl Target {
                 false => Ok(()),
             });
         if let Err(error) = removed {
-            tracing::warn!(folder = ?self.path, %error, "the files of an incomplete backup cannot be removed");
+            tracing::warn!(folder = ?self.path, error = %OneLine(&error), "the files of an incomplete backup cannot be removed");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Result, Status, status::OneLine};
 use tokio::{
     sync::{Mutex as AsyncMutex, Notify, mpsc, watch},
     task::{JoinHandle, JoinSet},
@@ -135,7 +135,7 @@ impl<H: Hypervisor> VmHost<H> {
                         }
                         Some(ended) = keepers.join_next() => {
                             if let Err(error) = ended {
-                                tracing::error!(%error, "the keeper of a machine has panicked");
+                                tracing::error!(error = %OneLine(&error), "the keeper of a machine has panicked");
                             }
                         }
                     }

@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Result, Status, status::OneLine};
 use bytes::{Bytes, BytesMut};
 use rustix::fs::SeekFrom;
 use tokio::sync::mpsc;
@@ -314,7 +314,7 @@ pub(crate) fn remove(disks: &[OwnDisk]) {
     for OwnDisk { file, .. } in disks {
         match fs::remove_file(file) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(?file, %error, "a disk that is no longer needed cannot be removed");
+                tracing::warn!(?file, error = %OneLine(&error), "a disk that is no longer needed cannot be removed");
             }
             _ => {}
         }

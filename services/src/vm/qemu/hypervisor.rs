@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Result, Status, status::OneLine};
 use tokio::{
     net::UnixStream,
     sync::Mutex,
@@ -78,7 +78,7 @@ impl Qemu {
                 })?;
         }
         if let Err(error) = redb_recovery::restrict(&config.run) {
-            tracing::warn!(folder = ?config.run, %error, "other users may have access to the folder of machines: make the user of this node its owner");
+            tracing::warn!(folder = ?config.run, error = %OneLine(&error), "other users may have access to the folder of machines: make the user of this node its owner");
         }
         probe::end_left_over(&config.run);
         Ok(Self {

@@ -58,8 +58,7 @@ impl<S: Clone + Display + Eq + Hash> Refusals<S> {
         refusals.insert(server.clone(), refusal);
         drop(refusals);
         if !is_logged {
-            let reason = OneLine(reason);
-            tracing::warn!(peer = %OneLine(server), "no calls are sent to a server: {reason}");
+            tracing::warn!(peer = %OneLine(server), "no calls are sent to a server: {}", OneLine(&reason));
         }
     }
 

@@ -30,6 +30,7 @@ use crate::transport::grpc::tls::ServerTls;
 use crate::{
     observe::LogLimiter,
     server::Router,
+    status::OneLine,
     transport::grpc::{
         config::{GrpcConfig, MAX_UNREAD_BYTES},
         protocol::encoding::Encoding,
@@ -391,7 +392,7 @@ async fn accept_all<L: Listener>(
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
                     if let Some(left_out) = failed.permit() {
-                        tracing::warn!(%error, left_out, "cannot accept connections");
+                        tracing::warn!(error = %OneLine(&error), left_out, "cannot accept connections");
                     }
                     sleep(ACCEPT_PAUSE).await;
                 }

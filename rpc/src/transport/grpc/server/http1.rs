@@ -29,7 +29,7 @@ use super::{
     shutdown::{NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
 };
-use crate::{call::HttpCaller, dispatch::Dispatch};
+use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
     call::Peer,
     status::Status,
@@ -83,7 +83,7 @@ where
         tokio::select! {
             end = &mut http1 => {
                 if let Err(error) = end {
-                    tracing::debug!(peer = %connection.peer, %error, "a connection broke");
+                    tracing::debug!(peer = %connection.peer, error = %OneLine(&error), "a connection broke");
                 }
                 return;
             }

@@ -31,7 +31,7 @@ use super::{
     state::ServerState,
     unary::Unary,
 };
-use crate::{call::HttpCaller, dispatch::Dispatch};
+use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
     call::Peer,
     transport::grpc::{
@@ -262,10 +262,10 @@ fn broke(connection: &ConnectionContext, error: &h2::Error) {
     let ConnectionContext { shared, peer, .. } = connection;
     let is_over_a_limit = error.is_library() && error.reason() == Some(Reason::ENHANCE_YOUR_CALM);
     if !is_over_a_limit {
-        tracing::debug!(%peer, %error, "a connection broke");
+        tracing::debug!(%peer, error = %OneLine(&error), "a connection broke");
     } else if let Some(left_out) = shared.refused_connections.permit() {
         tracing::warn!(
-            %peer, %error, left_out,
+            %peer, error = %OneLine(&error), left_out,
             max_calls_per_connection = shared.config.max_calls_per_connection,
             "closed a connection by GOAWAY, ENHANCE_YOUR_CALM: its client reset more calls than \
              GrpcConfig::max_calls_per_connection allows, or sent a flood of frames or headers"

@@ -10,6 +10,8 @@ use tokio::{
     net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host},
 };
 
+#[cfg(target_os = "linux")]
+use crate::status::OneLine;
 use crate::{call::Peer, explain::not_bound};
 
 /// Number of connections that the operating system queues until the server accepts them. Linux limits it to `net.core.somaxconn`.
@@ -131,7 +133,7 @@ fn ignore_new_clients(listener: &TcpListener) {
         SockFilter::new(0x06, 0, 0, u32::MAX),
     ];
     if let Err(error) = SockRef::from(listener).attach_filter(&program) {
-        tracing::debug!(%error, "clients that connect at this moment may be reset");
+        tracing::debug!(error = %OneLine(&error), "clients that connect at this moment may be reset");
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
     credentials::{self, invalid},
     error::{Side, refused},
 };
-use crate::status::{Result, Status};
+use crate::status::{OneLine, Result, Status};
 
 /// Names of the arguments in error messages.
 pub(super) const CERTIFICATE: &str = "certificate";
@@ -39,7 +39,7 @@ pub(super) fn certified(side: Side, certificates: &[u8], key: &[u8]) -> Result<A
         Err(error) => return Err(unusable(error)),
     }
     if let Some(problem) = problem(side, &certified.cert[0]) {
-        tracing::warn!("peers will refuse a TLS certificate: {problem}");
+        tracing::warn!("peers will refuse a TLS certificate: {}", OneLine(&problem));
     }
     Ok(Arc::new(certified))
 }

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Result, Status, status::OneLine};
 use serde_json::{Value, json};
 use tokio::{
     net::UnixStream,
@@ -606,7 +606,7 @@ impl QemuGuest {
         for (name, kept_bytes) in [(LOG, 0), (CONSOLE_LOG, CONSOLE_KEPT_BYTES as u64)] {
             let path = self.place.folder.join(name);
             if let Err(error) = trim(&path, kept_bytes) {
-                tracing::debug!(log = ?path, %error, "a log cannot be truncated");
+                tracing::debug!(log = ?path, error = %OneLine(&error), "a log cannot be truncated");
             }
         }
     }
