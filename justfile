@@ -12,34 +12,25 @@ thorough:
     bash .ci/thorough
 
 # Runs all tests in the network lab, in about 20 minutes on an idle machine. `just network random` selects one, and `BLIXARD_SEED=..` repeats it.
-network *TESTS="network::clusters network::fleet network::network_changes network::outages network::relays":
-    cargo test --workspace --no-run --test cli --test iroh
-    cargo build --workspace --example fleet
-    bash .ci/relay
-    cargo install iroh-dns-server --version 1.4.1 --locked --debug --root target/ci-tools/dns
-    cargo test --workspace --test iroh -- --include-ignored --test-threads 1 --show-output {{TESTS}}
+network *TESTS:
+    NETWORK_TESTS="{{TESTS}}" bash .ci/check network
 
-# Runs the checks that are too slow for CI, before a release. It takes hours, and needs root, `cargo-semver-checks` and a clean work tree.
-release-check: verify thorough browser platforms network packages (semver "aaa05ce") (semver "70ceeb4") (upgrade "aaa05ce") (upgrade "70ceeb4") (raft "20" "aaa05ce") (raft "20" "70ceeb4") long-rounds mutants newest
-    cargo check --locked -p blixard
-    cargo build --locked -p blixard --features node
-    CI=true bash .ci/debian
+# Runs all checks before a release, and continues an earlier run. It takes hours and needs root. `just release-check --help` lists parts and options.
+[positional-arguments]
+release-check *ARGS:
+    @CI=true python3 .ci/parts.py "$@"
 
-# Runs the tests with kills, cancellations and restarts for many more rounds than CI does, and the tests that take a minute.
+# Runs the examples of each release with the current crates, and calls between each release and the current build.
+released:
+    bash .ci/check released-build released-run
+
+# Runs the tests with kills, cancellations and restarts for many more rounds than CI does.
 long-rounds:
-    VM_KILLS=500 cargo test --workspace --test services killed
-    CANCELLED_SECONDS=60 BLIXARD_CANCELLED_SECONDS=60 cargo test --workspace --test iroh --test grpc cancellations
-    SCHEDULE_SEEDS=5000 cargo test --workspace --test schedule
-    PROXY_ROUNDS=10 cargo test --workspace --test grpc -- --include-ignored proxies
-    cargo test --workspace --test cluster --test daemon -- --ignored --skip random_faults
+    bash .ci/check long-kills long-cancellations long-schedule long-proxies
 
-# Tests the last commit with the newest compatible dependencies, which new programs get. The gRPC transport relies on details of h2.
+# Tests the last commit with the newest compatible dependencies, which new programs get.
 newest:
-    mkdir -p target/newest/target
-    find target/newest -mindepth 1 -maxdepth 1 ! -name target -exec rm -rf {} +
-    git archive HEAD | tar -xmf - -C target/newest
-    ln -sfn ../../ci-tools target/newest/target/ci-tools
-    cd target/newest && cargo update && cargo test --workspace --no-fail-fast
+    bash .ci/check newest
 
 # Formats the code, and applies the automatic fixes of the compiler and of clippy.
 fix:
@@ -103,17 +94,11 @@ bench-node *ARGS:
 # Runs ROUNDS rounds of a Raft cluster with random faults, and checks that no write is lost. The first run builds the released node.
 # `BLIXARD_SEED=.. just raft 1` repeats a round, and `RAFT_FAULTS=Damaged just raft` selects faults by the beginning of their names.
 raft ROUNDS="20" RELEASED="aaa05ce":
-    test -d target/{{RELEASED}} || git clone -q --shared --no-checkout . target/{{RELEASED}}
-    git -C target/{{RELEASED}} checkout -q {{RELEASED}}
-    cargo build --locked --manifest-path target/{{RELEASED}}/Cargo.toml -p blixard-tests --bin raft_node
-    BLIXARD_RELEASED_RAFT=$PWD/target/{{RELEASED}}/target/debug/raft_node RAFT_ROUNDS={{ROUNDS}} cargo test --workspace --test cluster -- --ignored --nocapture random_faults
+    RAFT_ROUNDS={{ROUNDS}} bash .ci/check raft-{{RELEASED}}
 
 # Upgrades a cluster of released nodes and downgrades it again, under load. The first run builds the released node.
 upgrade RELEASED="aaa05ce":
-    test -d target/{{RELEASED}} || git clone -q --shared --no-checkout . target/{{RELEASED}}
-    git -C target/{{RELEASED}} checkout -q {{RELEASED}}
-    cargo build --locked --manifest-path target/{{RELEASED}}/Cargo.toml -p blixard-node --bin node
-    BLIXARD_RELEASED=$PWD/target/{{RELEASED}}/target/debug/node cargo test --workspace --test cluster upgraded -- --nocapture
+    bash .ci/check upgrade-{{RELEASED}}
 
 # Applies known bugs of Raft transports, each of which a test must find. It patches the work tree. `just mutants any_stream_wins` applies one.
 mutants *NAMES:
@@ -131,7 +116,7 @@ bench-compile *CASES:
 instructions *ARGS:
     bash .ci/instructions {{ARGS}}
 
-# Packages the crates, runs the README's program with them, and compiles the examples of both releases with them.
+# Packages the crates, runs the README's program with them, and compiles the examples of all releases with them.
 packages:
     bash .ci/packages
 
@@ -139,9 +124,9 @@ packages:
 deb:
     cli/debian/build
 
-# Compares the public API with that of a release; needs `cargo install cargo-semver-checks`.
+# Compares the public API with that of a release. The first run builds cargo-semver-checks.
 semver RELEASED="aaa05ce":
-    cargo semver-checks --workspace --all-features --release-type minor --baseline-rev {{RELEASED}}
+    bash .ci/check semver-{{RELEASED}}
 
 # Builds and opens the documentation of every public item.
 doc:

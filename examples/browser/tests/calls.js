@@ -27,6 +27,7 @@ test("a web server in place of the relay is explained", () =>
 
 for (const name of conformance) {
   const skip = name.startsWith("panics::") && "a panic aborts the module";
+  if (skip) console.log(`skipped: browser-panics: ${skip}`);
   test(`conformance: ${name}`, { skip }, () => run("conformance", name));
 }
 

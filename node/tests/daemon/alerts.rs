@@ -183,7 +183,6 @@ async fn faults_of_files_and_of_the_process_raise_alerts() {
 }
 
 #[tokio::test]
-#[ignore = "takes a minute; `just long-rounds` runs it"]
 async fn continued_faults_of_a_cluster_raise_alerts() {
     let Some(promtool) = Promtool::find() else {
         return;

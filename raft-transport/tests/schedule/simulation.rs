@@ -21,7 +21,7 @@ use blixard_raft_transport::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-const SEEDS: u64 = 400;
+const SEEDS: u64 = 2000;
 const CLASSES: [Class; 3] = [Class::Election, Class::Heartbeat, Class::LogAppend];
 const MS: Duration = Duration::from_millis(1);
 

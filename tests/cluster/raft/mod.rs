@@ -59,14 +59,24 @@ async fn no_acknowledged_write_is_lost_with_bad_files_and_clocks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes a minute; `just long-rounds` runs it"]
 async fn no_acknowledged_write_is_lost_in_a_grown_cluster() {
     let mut cluster = Cluster::grow().await;
     round(&mut cluster, &Fault::OF_GROWN, &mut Seed::of_this_run()).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released node; `just upgrade` builds one"]
+async fn no_acknowledged_write_is_lost_with_a_released_node() {
+    let mut cluster = Cluster::start(None).await;
+    round(
+        &mut cluster,
+        &[Fault::Released; 3],
+        &mut Seed::of_this_run(),
+    )
+    .await;
+}
+
 #[test]
-#[ignore = "takes a minute; `just long-rounds` runs it"]
 fn no_acknowledged_write_is_lost_in_a_bad_network() {
     in_space(async |space| {
         let mut cluster = Cluster::start(Some(space)).await;
@@ -95,7 +105,7 @@ fn random_faults_lose_no_acknowledged_write() {
             &Fault::OF_NETWORKS,
             &Fault::OF_MACHINES,
             &Fault::OF_FILES,
-            &[Fault::ForgottenVote],
+            &[Fault::ForgottenVote, Fault::Released],
         ];
         let of_grown = [&Fault::OF_PROCESSES[..], &Fault::OF_GROWN, &Fault::OF_FILES];
         let names = env::var("RAFT_FAULTS").unwrap_or_default();

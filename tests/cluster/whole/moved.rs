@@ -28,7 +28,6 @@ const VM: &str = "blixard.vm.v1.VmService";
 const RAFT: &str = "blixard.raft.v1.RaftService";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes a minute; `just long-rounds` runs it"]
 async fn a_cluster_moves_from_grpc_to_iroh_without_loss() {
     if !installed("qemu-system-x86_64") {
         return;

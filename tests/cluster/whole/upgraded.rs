@@ -1,37 +1,33 @@
 //! Nodes of the released commit and current nodes in one cluster. The cluster is upgraded and then downgraded, one node after the other and
 //! under load, and loses no write, machine or image.
 //!
-//! `just upgrade` builds the released node and runs this test. Other runs skip it, because the build takes minutes.
+//! `just upgrade` builds the released node and runs this test. Other runs ignore it, because the build takes minutes.
 
 use std::{collections::BTreeMap, env, time::Duration};
 
-use blixard_node::admin::transport;
+use blixard_node::{
+    admin::transport,
+    control::{Control as _, ControlClient},
+};
 use blixard_raft_cluster::{
     api::Node as _,
     load::Load,
     show::{applied, check, elected},
 };
-use blixard_rpc::{CallOptions, runner::Transport};
+use blixard_rpc::{CallOptions, Code, Context, runner::Transport};
 use blixard_services::{
     image::{ImageFormat, ImageState, Images, ImagesClient, Provider},
     vm::{Change, VmState, Vms, VmsClient},
 };
-use blixard_tests::{folder::Folder, nano::nano, tools::installed};
+use blixard_tests::{folder::Folder, nano::nano};
 use tokio::process::Command;
 
 use super::{Cluster, patiently};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released node; `just upgrade` builds one"]
 async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
-    let Ok(released) = env::var("BLIXARD_RELEASED") else {
-        blixard_tests::tools::skip_even_in_ci(
-            "BLIXARD_RELEASED does not name a released node; run `just upgrade`",
-        );
-        return;
-    };
-    if !installed("qemu-system-x86_64") {
-        return;
-    }
+    let released = env::var("BLIXARD_RELEASED").expect("`just upgrade` names a released node");
     let folder = Folder::new("upgraded");
     let made = Command::new(&released)
         .arg("init")
@@ -45,7 +41,9 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
     let mut cluster = Cluster::form(folder, old.clone()).await;
 
     cluster.share_an_image().await;
-    let processes = cluster.start_machines().await;
+    // The first two releases have no list of machines, so the same name can exist on every node.
+    let has_control = cluster.has_control().await;
+    let processes = cluster.start_machines(has_control).await;
     let load = Load::start(&cluster.client, 4, 100);
     for (direction, command) in [("upgraded", new), ("downgraded", old)] {
         cluster.processes.set_command(command);
@@ -59,7 +57,7 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
             cluster.processes.start(&cluster.layout, id).await.unwrap();
             cluster.has_everything(&processes).await;
             if direction == "upgraded" {
-                cluster.check_control(id).await;
+                cluster.check_control(has_control || id == 3).await;
             }
             println!(
                 "node {id} was {direction}, {} writes",
@@ -75,9 +73,25 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
 }
 
 impl Cluster {
+    /// Returns whether the nodes replicate their transports and their list of machines.
+    async fn has_control(&self) -> bool {
+        let control = ControlClient::new(self.admin.channels[&1].clone()).with(patience());
+        let listed = async {
+            control
+                .machines(&Context::background(), None)
+                .await?
+                .collect()
+                .await
+        };
+        match listed.await {
+            Err(status) if status.code() == Code::Unimplemented => false,
+            listed => listed.map(|_| true).unwrap(),
+        }
+    }
+
     /// Checks that a move names the old nodes, and that all machines are adopted in the end.
-    async fn check_control(&self, upgraded: u64) {
-        if upgraded < 3 {
+    async fn check_control(&self, is_on_all_nodes: bool) {
+        if !is_on_all_nodes {
             let wanted = transport::new_move(Transport::Iroh, &[], Duration::ZERO).unwrap();
             let status = transport::run(&self.admin, &wanted, false, |_| ())
                 .await
@@ -90,7 +104,7 @@ impl Cluster {
             );
         }
         patiently(async {
-            while self.admin.machines(Some("web")).await.unwrap().len() < 3 {
+            while self.admin.machines(None).await.unwrap().len() < 3 {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         })
@@ -122,12 +136,12 @@ impl Cluster {
         }
     }
 
-    /// Starts a machine on each node. Returns their process ids.
-    async fn start_machines(&self) -> BTreeMap<u64, u32> {
+    /// Starts a machine on each node. Returns their names and process ids.
+    async fn start_machines(&self, has_unique_names: bool) -> BTreeMap<u64, (String, u32)> {
         let mut processes = BTreeMap::new();
         for (id, channel) in &self.admin.channels {
             let vms = VmsClient::new(channel.clone()).with(patience());
-            let name = || "web".to_owned();
+            let name = || format!("web-{}", if has_unique_names { *id } else { 0 });
             vms.create(name(), nano(), Change::default()).await.unwrap();
             vms.start(name(), Change::default()).await.unwrap();
             let runs = async {
@@ -139,21 +153,22 @@ impl Cluster {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             };
-            processes.insert(*id, patiently(runs).await);
+            processes.insert(*id, (name(), patiently(runs).await));
         }
         processes
     }
 
     /// Waits until all nodes have the committed entries, and checks that each machine still runs in its process and each image is there.
-    async fn has_everything(&self, processes: &BTreeMap<u64, u32>) {
+    async fn has_everything(&self, processes: &BTreeMap<u64, (String, u32)>) {
         let leader = elected(&self.client, None).await.unwrap();
         let committed = self.committed(leader).await;
         for (id, channel) in &self.admin.channels {
             applied(&self.client, *id, committed).await.unwrap();
             let vms = VmsClient::new(channel.clone()).with(patience());
+            let (name, process) = &processes[id];
             let adopted = async {
                 loop {
-                    let vm = vms.get("web".into()).await;
+                    let vm = vms.get(name.clone()).await;
                     if let Ok(vm) = vm
                         && vm.vm.state == VmState::Running
                     {
@@ -162,7 +177,7 @@ impl Cluster {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             };
-            assert_eq!(patiently(adopted).await, processes[id], "node {id}");
+            assert_eq!(patiently(adopted).await, *process, "node {id}");
             let images = ImagesClient::new(channel.clone()).with(patience());
             let found = images.list(String::new()).await.unwrap().images;
             let states: Vec<_> = found.iter().map(|image| image.state).collect();

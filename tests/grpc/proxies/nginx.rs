@@ -131,7 +131,6 @@ fn twelve_hundred_open_streams_through_nginx() {
 }
 
 #[test]
-#[ignore = "takes a minute; `just long-rounds` runs it"]
 fn nginx_ends_connections_after_a_thousand_calls() {
     let server = Server::start();
     for (name, servers) in [

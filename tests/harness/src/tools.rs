@@ -4,6 +4,7 @@ use std::{
     env,
     io::Write as _,
     path::{Path, PathBuf},
+    thread,
 };
 
 /// Returns the path of a tool: the value of the environment variable `variable`, or `path` below `target/ci-tools`, where `bash .ci/tools`
@@ -53,19 +54,14 @@ pub fn installed(program: &str) -> bool {
 /// Panics if the environment variable `CI` is set.
 pub fn skip(why: &str) {
     assert!(env::var_os("CI").is_none(), "skipped: {why}");
-    skip_even_in_ci(why);
+    skip_even_in_ci(thread::current().name().unwrap_or("tests"), why);
 }
 
-/// Reports on the standard error that a test is skipped.
-pub fn skip_even_in_ci(why: &str) {
+/// Reports on the standard error that a check is skipped. CI and the release check fail unless they
+/// waive this name.
+pub fn skip_even_in_ci(name: &str, why: &str) {
     // The test harness hides the output of `eprintln!` in tests that pass.
-    let _ = std::io::stderr().write_all(
-        format!(
-            "skipped: {why}
-"
-        )
-        .as_bytes(),
-    );
+    let _ = std::io::stderr().write_all(format!("skipped: {name}: {why}\n").as_bytes());
 }
 
 /// Returns the root folder of the workspace.

@@ -122,7 +122,10 @@ async fn qcow2_files_of_qemu_are_recognized() {
         ("encrypted", "is encrypted"),
     ] {
         if file == "encrypted" && !encrypted {
-            skip_even_in_ci("this machine is too busy for qemu-img to encrypt");
+            skip_even_in_ci(
+                "encrypted-image",
+                "this machine is too busy for qemu-img to encrypt",
+            );
             continue;
         }
         check_share(&node, file, ImageFormat::Qcow2, says).await;

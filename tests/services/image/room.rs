@@ -183,7 +183,10 @@ impl Tmpfs {
         if mounted.is_ok_and(|it| it.status.success()) {
             return Some(Self(folder));
         }
-        skip_even_in_ci("only root can mount a file system with a fixed size");
+        skip_even_in_ci(
+            "full-image-disk",
+            "only root can mount a file system with a fixed size",
+        );
         None
     }
 }

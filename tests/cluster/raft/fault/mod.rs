@@ -107,7 +107,7 @@ impl Fault {
     ];
 
     /// Faults of the machines that the nodes run on: their files, their clocks and their programs.
-    pub(crate) const OF_MACHINES: [Self; 9] = [
+    pub(crate) const OF_MACHINES: [Self; 8] = [
         Self::LostFolder,
         Self::OldFolder,
         Self::Damaged(DataFile::Log, Damage::Empty),
@@ -116,7 +116,6 @@ impl Fault {
         Self::SwappedFolders,
         Self::Replaced,
         Self::ClockJumps,
-        Self::Released,
     ];
 
     /// Faults of the short round with a cluster that has grown with tokens.
@@ -152,11 +151,7 @@ impl Fault {
     /// # Panics
     /// Panics if a tool is missing and the environment variable `CI` is set.
     pub(crate) fn is_possible(self) -> bool {
-        match self {
-            Self::ClockJumps => clock::is_possible(),
-            Self::Released => version::is_possible(),
-            _ => true,
-        }
+        self != Self::ClockJumps || clock::is_possible()
     }
 }
 
