@@ -1,9 +1,46 @@
 //! Generated code neither triggers nor allows lints.
-#![forbid(warnings, unused, nonstandard_style, rust_2018_idioms, future_incompatible, let_underscore, refining_impl_trait)]
-#![forbid(dead_code, deprecated, missing_debug_implementations, missing_docs, non_camel_case_types, non_snake_case, non_upper_case_globals)]
-#![forbid(private_interfaces, redundant_imports, single_use_lifetimes, trivial_casts, trivial_numeric_casts, unnameable_types, unreachable_pub)]
-#![forbid(unsafe_code, unused_attributes, unused_extern_crates, unused_imports, unused_lifetimes, unused_mut, unused_qualifications)]
-#![forbid(missing_copy_implementations, unused_results, unused_variables, variant_size_differences)]
+#![forbid(
+    warnings,
+    unused,
+    nonstandard_style,
+    rust_2018_idioms,
+    future_incompatible,
+    let_underscore,
+    refining_impl_trait
+)]
+#![forbid(
+    dead_code,
+    deprecated,
+    missing_debug_implementations,
+    missing_docs,
+    non_camel_case_types,
+    non_snake_case,
+    non_upper_case_globals
+)]
+#![forbid(
+    private_interfaces,
+    redundant_imports,
+    single_use_lifetimes,
+    trivial_casts,
+    trivial_numeric_casts,
+    unnameable_types,
+    unreachable_pub
+)]
+#![forbid(
+    unsafe_code,
+    unused_attributes,
+    unused_extern_crates,
+    unused_imports,
+    unused_lifetimes,
+    unused_mut,
+    unused_qualifications
+)]
+#![forbid(
+    missing_copy_implementations,
+    unused_results,
+    unused_variables,
+    variant_size_differences
+)]
 
 use std::time::Duration;
 
@@ -82,5 +119,9 @@ trait Private {
 
 fn main() {
     let client = blixard_rpc::block_on(PrivateClient::connect("no target").into_future());
-    assert!(client.and_then(|it| blixard_rpc::block_on(it.add(1, 2))).is_err());
+    assert!(
+        client
+            .and_then(|it| blixard_rpc::block_on(it.add(1, 2)))
+            .is_err()
+    );
 }
