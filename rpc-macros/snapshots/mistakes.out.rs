@@ -56,7 +56,7 @@ const _: () = {
     }
 };
 ::core::compile_error! {
-    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `prefix`, `file_descriptor_set`, `crate`"
+    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `prefix`, `file_descriptor_set`, `without_deref`, `crate`"
 }
 ::core::compile_error! {
     "a method cannot be generic, because both sides must know the types that are sent: write concrete types"

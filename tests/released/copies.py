@@ -27,7 +27,7 @@ KEPT = [
     "tests/examples.rs",
     "tests/ui/pass",
 ]
-LEFT_OUT = [":!examples/browser/", ":!examples/node/tests/"]
+LEFT_OUT = [":!examples/browser/tests/", ":!*.png", ":!examples/node/tests/"]
 
 
 def path_of(release: str) -> Path:

@@ -19,7 +19,10 @@ use blixard_rpc::{
         iroh::{IrohConnector, IrohPeer, IrohServer, SecretKey, bind, presets},
     },
 };
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 #[message]
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -178,11 +181,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         ["postcard", ticket] => {
             let channel = Channel::new(connector.dial(ticket.parse::<IrohPeer>()?).await?);
-            // The hello has arrived after the first call.
-            ShapesClient::new(channel.clone())
-                .total(Streaming::empty())
-                .await?;
-            assert_eq!(channel.codec(ShapesService::descriptor()), Codec::Postcard);
+            // The codec changes when the hello arrives, if the fingerprints of the schemas agree.
+            let agreed = async {
+                while channel.codec(ShapesService::descriptor()) != Codec::Postcard {
+                    sleep(Duration::from_millis(10)).await;
+                }
+            };
+            timeout(PATIENCE, agreed).await?;
             channel
         }
         ["protobuf", ticket] => {

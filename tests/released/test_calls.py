@@ -28,9 +28,10 @@ def call(client, way, target):
 
 @pytest.mark.parametrize(("client", "server"), PAIRS)
 @pytest.mark.parametrize("way", ["postcard", "protobuf", "grpc"])
-def test_all_shapes_and_errors(client, way, targets):
+def test_all_shapes_and_errors(client, server, way, targets):
     ticket, url = targets
-    assert call(client, way, url if way == "grpc" else ticket).startswith("UNIMPLEMENTED")
+    refusal = "UNIMPLEMENTED" if server in WITHOUT_OFFERS else "FAILED_PRECONDITION"
+    assert call(client, way, url if way == "grpc" else ticket).startswith(refusal)
 
 
 @pytest.mark.parametrize(("client", "server"), [it for it in PAIRS if it[0] not in WITHOUT_OFFERS])

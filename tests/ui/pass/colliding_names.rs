@@ -1,5 +1,6 @@
 //! Traits, methods, arguments and types may have the names that generated code uses itself.
 #![allow(dead_code, non_camel_case_types, non_snake_case)]
+#![allow(clippy::upper_case_acronyms, clippy::wrong_self_convention)]
 
 use blixard_rpc::{Context, Result, RpcError, Status, Streaming, iroh_service, message};
 

@@ -1,4 +1,5 @@
 //! A crate that re-exports blixard-rpc under another path.
+#![allow(clippy::module_inception)]
 
 mod facade {
     pub use blixard_rpc as rpc;
