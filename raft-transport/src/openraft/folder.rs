@@ -75,6 +75,10 @@ struct FolderState {
     doubt_line: LogLimiter<60>,
 }
 
+// Released types contain a folder, and were unwind safe. The callbacks are set once, and a panic in
+// one of them leaves no field half changed.
+impl std::panic::RefUnwindSafe for FolderState {}
+
 type Confirm = BoxFuture<'static, io::Result<()>>;
 
 /// Sends a pre-vote request to a member, and waits for the response for at most this time.

@@ -94,6 +94,25 @@ mod tests {
     }
 
     #[test]
+    fn programs_write_lengths_within_a_message() {
+        for size in [0, 126, 127, 40_000] {
+            let [mut ours, mut theirs] = [BytesMut::new(), BytesMut::new()];
+            nested(&mut ours, |out| {
+                crate::proto::delimited(out, |out| {
+                    let at = out.len();
+                    out.extend_from_slice(&[0]);
+                    nest(1, [0, size, 0], true, out);
+                    out[at] = 7;
+                });
+            });
+            let mut inner = BytesMut::from(&[7][..]);
+            nest(1, [0, size, 0], false, &mut inner);
+            nested(&mut theirs, |out| slice(&inner, out));
+            assert!(ours == theirs, "{size}");
+        }
+    }
+
+    #[test]
     fn nested_lengths_are_as_short_as_possible() {
         for depth in [1, 2, 7, 50, 300] {
             for inner in [0, 126, 1024, 40_000].into_iter().chain(16_370..16_386) {

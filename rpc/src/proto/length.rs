@@ -2,7 +2,7 @@
 //!
 //! The open lengths of a thread form a stack. It is not an argument, because the released traits pass only the buffer.
 
-use std::{cell::Cell, ptr};
+use std::{cell::Cell, mem, ptr};
 
 use bytes::BytesMut;
 use prost::encoding::{encode_varint, encoded_len_varint};
@@ -60,6 +60,16 @@ impl Drop for OpenLength {
     fn drop(&mut self) {
         DEPTH.set(self.level);
     }
+}
+
+/// Writes the output of `body`, preceded by its length. Positions in the buffer stay valid while `body` runs.
+pub fn delimited(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
+    // At another address, the buffer has no open lengths whose room could grow.
+    let mut moved = mem::take(out);
+    let room = Room::new(&mut moved);
+    body(&mut moved);
+    room.fill(moved.len() - room.end(), &mut moved);
+    *out = moved;
 }
 
 /// Prepares the open lengths for at least `bytes` that the caller appends next.

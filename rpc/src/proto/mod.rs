@@ -46,6 +46,7 @@ pub(crate) use encode::refused;
 pub use error::DecodeError;
 pub use field::{Field, Key, Value};
 pub use fields::{Fields, Numbered, Struct, absent_message, put_message, take_message};
+pub use length::delimited;
 pub use overhead::encoded_limit_bytes;
 pub use prost::encoding::WireType;
 pub(crate) use scalar::{SLICE, SLICED};
