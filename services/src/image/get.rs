@@ -215,6 +215,7 @@ impl ImageHost {
             let deletion_lock = storage.lock_deletion().await;
             storage.delete(&deletion_lock, hash).await?;
         }
+        storage.check_forgotten(hash).await?;
         let mut fetch = Fetch::new(self.0.net.clone(), (**storage.store()).clone(), hash, view);
         let outcome = self.fetch_all(&getting, &mut fetch).await;
         drop(fetch);

@@ -108,13 +108,29 @@ impl ImageStore {
         is_done.await.ok()?;
         let kept = self.stored().await?;
         deleted.retain(|hash| !kept.contains(hash));
-        let forgotten = join_all(deleted.into_iter().map(|hash| self.forgotten(hash)));
-        // After a timeout, the next deletion or start removes the bitfield.
-        let _ = timeout(READER_PATIENCE, forgotten).await;
+        // After a timeout, the next transfer, deletion or start removes the bitfield.
+        self.forget(deleted, READER_PATIENCE).await;
+        Some(())
+    }
+
+    /// Ensures that a new transfer finds no pieces of a deleted copy of its content.
+    pub(crate) async fn check_forgotten(&self, hash: Word) -> Result<()> {
+        if self.forget([hash.into()].into(), COLLECT_PATIENCE).await {
+            return Ok(());
+        }
+        Err(Status::aborted(
+            "a deleted copy of the image is still being read: get it again later",
+        ))
+    }
+
+    /// Waits for the tasks of deleted contents, and removes their bitfields. Returns whether all
+    /// tasks have ended in time.
+    async fn forget(&self, hashes: HashSet<Hash>, patience: Duration) -> bool {
+        let ended = join_all(hashes.into_iter().map(|hash| self.task_ended(hash)));
+        let is_in_time = timeout(patience, ended).await.is_ok();
         let folder = self.0.paths.data_path.clone();
-        blocking(move || remove_orphaned_bitfields(&folder))
-            .await
-            .ok()
+        let removed = blocking(move || remove_orphaned_bitfields(&folder)).await;
+        is_in_time && removed.is_ok()
     }
 
     async fn stored(&self) -> Option<HashSet<Hash>> {
@@ -126,10 +142,10 @@ impl ImageStore {
     ///
     /// The store has no event for this. Only a new task reports no pieces, and it starts after the
     /// old task has written its bitfield.
-    async fn forgotten(&self, hash: Hash) {
+    async fn task_ended(&self, hash: Hash) {
         let store = self.store();
-        while store.observe(hash).await.is_ok_and(|it| !it.is_empty())
-            && matches!(store.status(hash).await, Ok(BlobStatus::NotFound))
+        while matches!(store.status(hash).await, Ok(BlobStatus::NotFound))
+            && store.observe(hash).await.is_ok_and(|it| !it.is_empty())
         {
             sleep(READER_POLL).await;
         }
@@ -231,6 +247,27 @@ mod tests {
             assert!(left.is_empty(), "{left:?}");
             assert!(pieces.is_empty(), "a new transfer would skip {pieces:?}");
         }
+        storage.close().await;
+        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_stalled_request_holds_up_a_new_transfer_but_not_the_deletion() {
+        let (storage, folder) = open("stalled").await;
+        let (store, hash) = (storage.store(), add_half(&storage, 1).await);
+        let mut request = Box::pin(store.observe(hash).stream().await.unwrap());
+        request.next().await.unwrap();
+        let lock = storage.lock_deletion().await;
+        storage.collect(&lock).await.unwrap();
+        let check = || storage.check_forgotten(*hash.as_bytes());
+        assert!(timeout(20 * READER_POLL, check()).await.is_err());
+
+        drop(request);
+        store.wait_idle().await.unwrap();
+        let bitfield = storage.0.paths.bitfield_path(&hash);
+        assert!(bitfield.exists(), "iroh-blobs no longer writes it late");
+        check().await.unwrap();
+        assert!(!bitfield.exists());
         storage.close().await;
         fs::remove_dir_all(folder).unwrap();
     }
