@@ -19,6 +19,13 @@ ROOT = Path(__file__).resolve().parents[1]
 CHECK = ["bash", str(ROOT / ".ci" / "check")]
 # Exit status of a script that has skipped a check, as in automake.
 SKIPPED = 77
+# The patch that a killed run of the mutants leaves applied.
+MUTANT = "target/mutant.patch"
+# Variables that shorten a check, or make it accept any result.
+WEAKENING = [
+    *("NETWORK_TESTS", "RAFT_FAULTS", "RAFT_ROUNDS", "SCHEDULE_SEEDS"),
+    *("TRYBUILD", "UPDATE_COUNTS", "UPDATE_PROTO", "UPDATE_SNAPSHOTS"),
+]
 # Number of lines that are shown of a failed part.
 TAIL_LINES = 60
 
@@ -69,6 +76,14 @@ class Results:
         log, record = self.folder / f"{part}.log", self.folder / f"{part}.json"
         self.folder.mkdir(parents=True, exist_ok=True)
         record.unlink(missing_ok=True)
+        # Programs that were built from other files would make the result worthless.
+        current = Results(self.folder, self.waived, keeps_earlier=False)
+        for needed in subprocess.check_output([*CHECK, "--needs", part], text=True).split():
+            if not current.is_done(needed):
+                self.run(needed)
+                if not self.is_done(needed):
+                    print(f"== {part}: not run, because it needs {needed}", flush=True)
+                    return
         print(f"== {part}: running; the output is in {os.path.relpath(log)}", flush=True)
         began, used, files = time.monotonic(), cpu_seconds(), hash_files()
         commit = git("describe", "--always", "--dirty").decode().strip()
@@ -104,7 +119,7 @@ class Results:
 def skipped_in(output: str, part: str) -> dict[str, str]:
     """Returns the reasons of skipped checks. A check without a name has that of its part."""
     # The first form can follow the name of a Rust test. The second form is that of pytest.
-    found = re.findall(r"(?:\bskipped:|SKIPPED \[\d+\]) (?:(\S+): )?(.*)", output)
+    found = re.findall(r"(?:skipped:|SKIPPED \[\d+\]) (?:(\S+): )?(.*)", output)
     return {name or part: reason for name, reason in found}
 
 
@@ -151,6 +166,11 @@ def main() -> int:
     if unknown := [it for it in parts if it not in known]:
         parser.error(f"unknown part {unknown[0]}; choose from: {' '.join(known)}")
 
+    if not options.status and (ROOT / MUTANT).exists():
+        sys.exit(f"the sources contain a mutant; run `git apply -R {MUTANT}`, and delete that file")
+    if names := [it for it in WEAKENING if it in os.environ]:
+        sys.exit(f"unset {names[0]}, which weakens a check")
+
     results = Results(options.results, options.waive, options.keep)
     for part in parts:
         if not options.status and (options.again or not results.is_done(part)):
@@ -164,4 +184,4 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except KeyboardInterrupt:
-        sys.exit("interrupted; the same command continues with this part")
+        sys.exit("interrupted; the results of the finished parts are kept")

@@ -10,6 +10,7 @@ import pytest
 CHECK = """
 cd "$(dirname "$0")/../target"
 [ "$1" != --list ] || exec echo first second
+[ "$1" != --needs ] || { cat "needs_$2" 2>/dev/null; exit 0; }
 echo "$1" >>runs
 [ ! -e "$1" ] || source "./$1"
 """
@@ -86,3 +87,17 @@ def test_a_failure_cannot_be_waived(root, script):
 
 def test_an_unknown_part_is_refused_before_any_part_runs(root):
     assert run(root, "first", "third")[:2] == (2, [])
+
+
+def test_a_part_never_uses_the_build_of_other_files(root):
+    assert run(root, "second", needs_second="first")[:2] == (0, ["first", "second"])
+    (root / "source").write_text("changed")
+    assert run(root, "--keep", "--again", "second", first="exit 1")[:2] == (1, ["first"])
+
+
+def test_no_part_runs_on_a_mutant_or_with_a_weaker_setting(root, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("RAFT_ROUNDS", "1")
+        assert run(root)[:2] == (1, [])
+    (root / "target/mutant.patch").touch()
+    assert run(root)[:2] == (1, [])
