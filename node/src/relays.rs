@@ -119,3 +119,18 @@ fn unreadable(path: &Path, error: &io::Error) -> String {
 const URLS_FILE: &str = "relays";
 pub(crate) const AUTHORITY_FILE: &str = "relay-ca.pem";
 pub(crate) const TOKEN_FILE: &str = "relay-token";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_the_third_release_open_completely() {
+        let folder = blixard_harness::tools::root().join("tests/stored/format-1/relays");
+        let relays = Relays::open(&folder).unwrap();
+        assert_eq!(relays.urls, [url("https://127.0.0.1:1").unwrap()]);
+        assert_eq!(relays.token.as_deref().map(str::trim), Some("stored-token"));
+        assert!(relays.authority.is_some());
+        relays.network().unwrap();
+    }
+}

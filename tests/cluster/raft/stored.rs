@@ -3,6 +3,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use blixard_node::{
+    control::{Control as _, ControlClient},
     init::init,
     kv::{Kv as _, KvClient},
     node::Node,
@@ -165,4 +166,43 @@ async fn the_identity_and_the_backup_of_format_1_open_completely() {
         ("pc-q35-7.2", "x86-64-v3", vm::Network::Nat)
     );
     node.shut_down().await;
+}
+
+/// The data folder of a cluster of one node, with a log mark, a key, a machine, a revoked viewer, and
+/// one service that was moved to iroh.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_folder_of_the_third_release_opens_completely() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/format-1/cluster");
+    let folder = Folder::new("stored-cluster");
+    init(folder.path(), 1).unwrap();
+    let (file, data) = (
+        folder.path().join("node-1.toml"),
+        folder.path().join("1/data"),
+    );
+    unpack(&stored, &data);
+    let revoked_keys = || {
+        let text = fs::read_to_string(data.join("revoked")).unwrap();
+        text.lines().skip(2).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let revoked = revoked_keys();
+    assert_eq!(revoked.len(), 1);
+    // The copy of a single member needs this confirmation.
+    blixard_node::admin::recover::run(&file, true)
+        .await
+        .unwrap();
+
+    let node = Node::start(&file).await.unwrap();
+    let admin = Admin::of(folder.path()).await.unwrap();
+    let channel = || admin.channels[&1].clone();
+    let colour = KvClient::new(channel())
+        .get(&Context::background(), "colour".into())
+        .await;
+    assert_eq!(colour.unwrap().unwrap(), "blue");
+    let plan = ControlClient::new(channel()).plan().await.unwrap();
+    assert_eq!(plan.moved, [("kv".into(), "iroh".into())].into());
+    let machines = admin.machines(None).await.unwrap();
+    let machines: Vec<_> = machines.iter().map(|it| (it.node, &*it.vm.name)).collect();
+    assert_eq!(machines, [(1, "web")]);
+    node.shut_down().await;
+    assert_eq!(revoked_keys(), revoked);
 }
