@@ -163,6 +163,12 @@ async fn a_failed_or_cancelled_backup_leaves_nothing_behind() {
     assert!(!copy.exists());
     until_written(&ours, 20).await;
     limit(None);
+    // QEMU reports a further error of the failed copy a second later.
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_millis(1200) {
+        back_up().await.unwrap().unwrap();
+        fs::remove_dir_all(&copy).unwrap();
+    }
 
     fs::create_dir(&copy).unwrap();
     fs::write(copy.join("mine"), "").unwrap();

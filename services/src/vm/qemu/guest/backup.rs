@@ -18,6 +18,7 @@ use super::{
     },
     connect::POLL,
     control::QemuGuest,
+    copy_errors::CopyErrors,
     qmp::ANSWER_TIMEOUT,
 };
 use crate::{
@@ -30,6 +31,7 @@ impl QemuGuest {
     pub(crate) async fn begin_copies(&mut self, spec: &VmSpec, folder: &Path) -> Result<()> {
         // An earlier backup could not be ended while QEMU did not answer.
         let _ = self.remove_copies().await;
+        *self.copy_errors() = CopyErrors::new();
         let own = self.folder();
         let mut copies = Vec::new();
         for (index, disk) in spec.disks.iter().enumerate() {
@@ -48,6 +50,7 @@ impl QemuGuest {
             let name = format!("{BACKUP}{index}");
             let copy = json!({
                 "driver": "qcow2",
+                "node-name": self.copy_errors().node_name(index),
                 "backing": null,
                 "file": { "driver": "file", "filename": path },
             });
@@ -81,7 +84,7 @@ impl QemuGuest {
     /// Returns whether all copies have ended, or one of them has failed.
     pub(crate) async fn are_copies_over(&mut self) -> Result<bool> {
         let jobs = self.backup_jobs().await?;
-        Ok(self.copy_error().is_some() || jobs.iter().all(is_over))
+        Ok(self.copy_errors().first.is_some() || jobs.iter().all(is_over))
     }
 
     /// Ends all copies and removes them from the process. Fails if one of them was incomplete.
@@ -115,20 +118,13 @@ impl QemuGuest {
             self.command_with("blockdev-del", node).await?;
         }
         let mut errors = jobs.iter().filter_map(|job| job["error"].as_str());
-        let error = self.copy_error().take();
+        let error = self.copy_errors().first.take();
         let error = error.or_else(|| errors.next().map(str::to_owned));
         error.map_or(Ok(()), |error| {
             let (code, hint) = not_written(FULL.iter().any(|full| error.contains(full)));
             let message = format!("a disk cannot be copied: {error}{hint}");
             Err(Status::new(code, message))
         })
-    }
-
-    /// Returns the error of a copy that an event reports.
-    pub(super) fn error_of_copy(event: &Value) -> Option<String> {
-        let error = event["data"]["error"].as_str();
-        let is_error = event["event"] == "QUORUM_REPORT_BAD";
-        is_error.then(|| error.unwrap_or("QEMU does not say why").to_owned())
     }
 
     async fn backup_jobs(&mut self) -> Result<Vec<Value>> {

@@ -24,6 +24,7 @@ use super::{
     },
     agent::QemuAgent,
     connect::{ConnectError, POLL, ProcessInfo, connect, console, how_it_ended, open_qmp},
+    copy_errors::CopyErrors,
     form::Form,
     qmp::{ANSWER_TIMEOUT, Qmp},
 };
@@ -57,8 +58,7 @@ pub struct QemuGuest {
     is_incoming: bool,
     /// Whether the process answers again and the state of its guest was not reported yet.
     is_unreported: bool,
-    /// Error of a copy for a backup.
-    copy_error: Option<String>,
+    copy_errors: CopyErrors,
 }
 
 impl QemuGuest {
@@ -105,7 +105,7 @@ impl QemuGuest {
             held: None,
             is_incoming: false,
             is_unreported: false,
-            copy_error: None,
+            copy_errors: CopyErrors::new(),
         })
     }
 
@@ -169,14 +169,16 @@ impl QemuGuest {
             .map(drop)
     }
 
-    /// Returns the error of a copy for a backup, if QEMU has reported one.
-    pub(crate) fn copy_error(&mut self) -> &mut Option<String> {
-        let qmp = self.qmp.as_mut();
-        let queued = qmp.and_then(|qmp| qmp.take(Self::error_of_copy));
-        if queued.is_some() {
-            self.copy_error = queued;
+    /// Returns the errors that QEMU has reported for the current backup.
+    pub(super) fn copy_errors(&mut self) -> &mut CopyErrors {
+        for event in self
+            .qmp
+            .iter_mut()
+            .flat_map(|it| it.take(CopyErrors::EVENT))
+        {
+            self.copy_errors.note(&event);
         }
-        &mut self.copy_error
+        &mut self.copy_errors
     }
 
     /// Returns the hardware and the accelerator of the process, which another release may have started.
@@ -244,8 +246,8 @@ impl QemuGuest {
                 "failed" if !self.is_incoming => Some(GuestEvent::NotSent),
                 _ => None,
             },
-            "QUORUM_REPORT_BAD" => {
-                self.copy_error = Self::error_of_copy(event);
+            CopyErrors::EVENT => {
+                self.copy_errors.note(event);
                 None
             }
             "BLOCK_JOB_READY" => Some(GuestEvent::Copied),
@@ -571,7 +573,7 @@ impl QemuGuest {
             self.qmp = Some(qmp);
             self.is_unreported = true;
             // The event with the error of a copy may be lost.
-            self.copy_error = Some("QEMU did not answer for some time".to_owned());
+            self.copy_errors.first = Some("QEMU did not answer for some time".to_owned());
         }
     }
 

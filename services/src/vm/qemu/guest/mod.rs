@@ -4,6 +4,7 @@ mod agent;
 mod backup;
 mod connect;
 mod control;
+mod copy_errors;
 mod form;
 mod job;
 mod mirror;

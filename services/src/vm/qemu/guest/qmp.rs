@@ -95,11 +95,11 @@ impl Qmp {
         }
     }
 
-    /// Removes the matching events from the queue, and returns the first of them.
-    pub(crate) fn take<T>(&mut self, matching: impl Fn(&Value) -> Option<T>) -> Option<T> {
-        let found = self.events.iter().find_map(&matching);
-        self.events.retain(|event| matching(event).is_none());
-        found
+    /// Removes the events with this name from the queue, and returns them.
+    pub(crate) fn take(&mut self, name: &str) -> VecDeque<Value> {
+        let (taken, others) = self.events.drain(..).partition(|it| it["event"] == name);
+        self.events = others;
+        taken
     }
 
     /// Returns events to the front of the queue, in their order.
