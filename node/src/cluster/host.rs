@@ -664,6 +664,18 @@ impl ClusterAdmin for ClusterHost {
 
     async fn transfer(&self, id: u64) -> Result<TransferResponse> {
         let changed = self.done(Operation::Transfer(id)).await?;
+        // The former leader can learn the result before this member does, and before the new leader
+        // has a confirmed majority. The caller's next call must find the new leader.
+        let is_listed = async {
+            while ClusterAdmin::list(self)
+                .await
+                .is_ok_and(|it| it.leader != Some(id))
+            {
+                sleep(PAUSE).await;
+            }
+        };
+        // After a timeout, a further election has followed the transfer.
+        let _ = tokio::time::timeout(ELECTION_PATIENCE, is_listed).await;
         Ok(TransferResponse { changed })
     }
 
