@@ -32,6 +32,9 @@ valid_programs! {
     values visibility
 }
 
+// Each file is also a program of its own, in which this module is at the root.
+use pass::facade::facade;
+
 #[test]
 fn mistakes_are_explained() {
     let compiler = compiler();

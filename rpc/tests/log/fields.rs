@@ -36,6 +36,7 @@ const HARMLESS: [&str; 15] = [
 #[test]
 fn events_print_text_of_others_on_one_line() {
     let mut wrong = printed_by_programs();
+    assert!(wrong.len() > 50, "only {} values were found", wrong.len());
     wrong.retain(|(_, value)| !is_harmless(value));
     assert!(
         wrong.is_empty(),

@@ -77,12 +77,14 @@ async fn a_retry_without_a_deadline_or_with_a_number_of_attempts_gives_up() {
         Code::Unavailable,
         "cannot reach",
     );
-    let counted = client(Retry::new().max_attempts(4)).with(Duration::from_secs(600));
-    fails(
-        soon(counted.name()).await,
-        Code::Unavailable,
-        "cannot reach",
-    );
+    for attempts in [2, 4] {
+        let counted = client(Retry::new().max_attempts(attempts)).with(Duration::from_secs(600));
+        fails(
+            soon(counted.name()).await,
+            Code::Unavailable,
+            "cannot reach",
+        );
+    }
     assert!(matches!(channel.state(), ChannelState::Failed(why) if why.contains("missing")));
 }
 

@@ -69,7 +69,7 @@ impl Arguments for Real {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(async {
         let client = ArgumentsClient::new(ArgumentsServer::new(Real));

@@ -60,7 +60,7 @@ pub trait Obsolete {
     async fn call(&self, a: String, b: String) -> Result<String>;
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(async {
         let client = AttributesClient::new(AttributesServer::new(Real));

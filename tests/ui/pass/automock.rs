@@ -9,7 +9,7 @@ pub trait Greeter {
     async fn greet(&self, name: String) -> Result<String>;
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     let mut mock = MockGreeter::new();
     mock.expect_greet().once().returning(|name| Box::pin(async move { Ok(format!("Hi, {name}!")) }));

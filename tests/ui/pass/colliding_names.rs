@@ -83,7 +83,7 @@ enum Failure {
     Other(Status),
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(call_all());
     let detail = FailureDetail { line: 4 };

@@ -55,7 +55,7 @@ impl Conditional for Real {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(async {
         let client = ConditionalClient::new(ConditionalServer::new(Real));

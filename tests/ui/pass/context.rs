@@ -39,7 +39,7 @@ impl Who for Real {
     async fn nothing(&self, _: &Context) {}
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(async {
         let client = WhoClient::new(WhoServer::new(Real));

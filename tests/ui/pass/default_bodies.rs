@@ -43,7 +43,7 @@ impl Counter for Nothing {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(async {
         let client = CounterClient::new(CounterServer::new(Letters));

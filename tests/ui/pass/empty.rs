@@ -10,7 +10,7 @@ struct Nothing;
 
 impl Later for Nothing {}
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     let router = Router::new().add(LaterServer::new(Nothing));
     let names: Vec<_> = router.services().map(|service| service.name).collect();

@@ -73,7 +73,7 @@ impl Café for Nero {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     let order = blixard_rpc::block_on(async {
         let client = CaféClient::new(Memory::new(Router::new().add(CaféServer::new(Nero))));

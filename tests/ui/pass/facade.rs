@@ -1,20 +1,20 @@
 //! A crate that re-exports blixard-rpc under another path.
 #![allow(clippy::module_inception)]
 
-mod facade {
+pub(crate) mod facade {
     pub use blixard_rpc as rpc;
 }
 
 use facade::rpc::{Result, iroh_service};
 
-#[facade::rpc::message(crate = crate::pass::facade::facade::rpc)]
+#[facade::rpc::message(crate = crate::facade::rpc)]
 #[derive(Clone, Debug, PartialEq)]
 struct Job {
     id: u64,
     kind: Option<Kind>,
 }
 
-#[facade::rpc::message(crate = crate::pass::facade::facade::rpc)]
+#[facade::rpc::message(crate = crate::facade::rpc)]
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Short,
@@ -23,7 +23,7 @@ enum Kind {
 }
 
 #[derive(Debug, facade::rpc::RpcError)]
-#[rpc(package = "jobs.v1", crate = crate::pass::facade::facade::rpc)]
+#[rpc(package = "jobs.v1", crate = crate::facade::rpc)]
 enum JobError {
     #[rpc(code = "NOT_FOUND", message = "no job {id}")]
     Missing { id: u64 },
@@ -31,7 +31,7 @@ enum JobError {
     Other(facade::rpc::Status),
 }
 
-#[iroh_service(package = "jobs.v1", crate = crate::pass::facade::facade::rpc)]
+#[iroh_service(package = "jobs.v1", crate = crate::facade::rpc)]
 trait Jobs {
     async fn find(&self, id: u64, kind: Option<Kind>) -> Result<Job, JobError>;
 }
@@ -47,7 +47,7 @@ impl Jobs for Mine {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     let client = JobsClient::new(JobsServer::new(Mine));
     let job = facade::rpc::block_on(client.find(3, Some(Kind::Short))).unwrap();

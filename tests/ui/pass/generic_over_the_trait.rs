@@ -38,7 +38,7 @@ async fn ask<C: Clock>(clock: C) -> u64 {
     is_send(clock.now()).await.unwrap()
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(is_send(async {
         assert_eq!(ask(Real).await, 1);

@@ -110,7 +110,7 @@ mod without_prelude {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     use user::Hygiene as _;
 

@@ -26,7 +26,7 @@ mod b {
     );
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     use blixard_rpc::{Result, Streaming, iroh_service};
 

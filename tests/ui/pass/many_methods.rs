@@ -32,7 +32,7 @@ service! {
     d1 d2 d3 d4 d5 d6 d7 d8 d9 e0 e1 e2 e3 e4 e5 e6 e7 e8 e9 f0 f1 f2 f3 f4 f5 f6 f7 f8 f9 g0 g1
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(call_all(LargeClient::new(LargeServer::new(()))));
 }

@@ -97,7 +97,7 @@ struct Aliases {
     by_id: BTreeMap<Id, Level>,
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     #[message]
     struct InAFunction {

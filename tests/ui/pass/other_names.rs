@@ -39,7 +39,7 @@ impl MachineClient {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() -> Outcome<()> {
     let proto = MachineService::descriptor().proto().unwrap();
     assert!(proto.contains("service Vm {") && proto.contains("message VmAddRequest {"), "{proto}");

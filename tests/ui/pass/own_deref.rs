@@ -18,7 +18,7 @@ impl<C> Deref for GreeterClient<C> {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     assert_eq!(&*GreeterClient::new(Channel::new(Router::new())), "greeter");
 }

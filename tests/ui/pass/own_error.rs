@@ -64,7 +64,7 @@ impl Bank for Poor {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(async {
         let bank = BankClient::new(BankServer::new(Poor));

@@ -112,7 +112,7 @@ impl Bank for Real {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     let bank = BankClient::new(BankServer::new(Real));
     let fail = |how| blixard_rpc::block_on(bank.fail(how)).unwrap_err();

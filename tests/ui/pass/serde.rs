@@ -49,7 +49,7 @@ macro_rules! shapes {
 shapes!(ours, blixard_rpc::message);
 shapes!(derived, derive(serde::Serialize, serde::Deserialize));
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     let job = Job { job_id: 1, secret: "kept".into(), owner: Owner { name: "Ada".into() } };
     assert_eq!(to_string(&job).unwrap(), r#"{"jobId":1,"NAME":"Ada"}"#);

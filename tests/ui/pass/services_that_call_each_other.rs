@@ -44,7 +44,7 @@ impl Pong for Right {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     let table = Arc::new(Table::default());
     let ping = Channel::new(PingServer::new(Left(Arc::clone(&table))));

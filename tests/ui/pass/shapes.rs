@@ -87,7 +87,7 @@ async fn all(greeter: &impl Greeter) {
     );
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     blixard_rpc::block_on(async {
         let channel = Memory::new(Router::new().add(GreeterServer::new(MyGreeter::default())));

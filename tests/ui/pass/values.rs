@@ -63,7 +63,7 @@ async fn count(notes: impl Notes) -> Result<usize> {
     notes.count(Some(NoteId(9))).await
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() -> Result<()> {
     let _ = Cx::background();
     assert_eq!(blixard_rpc::block_on(count(std::sync::Arc::new(Mine)))?, 9);

@@ -52,7 +52,7 @@ mod outer {
     }
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn main() {
     use outer::inner::Wide as _;
     blixard_rpc::block_on(async {

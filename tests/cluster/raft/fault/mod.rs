@@ -106,7 +106,7 @@ impl Fault {
         Self::FullDisk,
     ];
 
-    /// Faults of the machines that the nodes run on: their files, their clocks and their programs.
+    /// Faults of the machines that the nodes run on: their files and their clocks.
     pub(crate) const OF_MACHINES: [Self; 8] = [
         Self::LostFolder,
         Self::OldFolder,
