@@ -49,6 +49,7 @@ impl Proxy {
         };
         let (_, exceptions) = first(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
         let target: Uri = format!("https://{host}").parse().unwrap_or_default();
+        #[allow(deprecated, reason = "hyper-util 0.1.21 lacks `build_lossy`")]
         let intercept = |url: &str| {
             let matcher = Matcher::builder().all(url).no(exceptions.as_str());
             matcher.build().intercept(&target)

@@ -79,6 +79,7 @@ impl Secrets {
     pub(crate) fn configs(&self) -> Outcome<(Arc<ServerConfig>, Arc<ClientConfig>)> {
         let certificate = CertificateDer::from_pem_slice(self.certificate.as_bytes())?;
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes())?;
+        #[allow(deprecated, reason = "iroh uses ring as well")]
         let provider = Arc::new(ring::default_provider());
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])?

@@ -85,6 +85,7 @@ pub(super) fn problem(side: Side, certificate: &CertificateDer<'_>) -> Option<St
     Some(refused(side, &error))
 }
 
+#[allow(deprecated, reason = "iroh uses ring as well")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
