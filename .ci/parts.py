@@ -110,7 +110,8 @@ class Results:
                 line = f"{part:<20} {result.verdict(self.waived):<8} {times}  {result.commit}"
                 print(line, *result.skipped, sep="  ")
             else:
-                print(f"{part:<20} NOT RUN")
+                is_old = (self.folder / f"{part}.json").exists()
+                print(f"{part:<20} NOT RUN", *["since the files changed; see --keep"] * is_old)
         for name, reason in skipped.items():
             advice = "waived" if name in self.waived else f"to accept this, add --waive {name}"
             print(f"skipped: {name}: {reason} ({advice})")
@@ -160,7 +161,8 @@ def main() -> int:
     add("--keep", action="store_true", help="accept results from before the files changed")
     add("--status", action="store_true", help="only print the summary")
     add("--no-summary", action="store_true", help="only run the parts")
-    add("--results", type=Path, default=ROOT / "target" / "release-check", metavar="FOLDER")
+    folder = ROOT / "target" / "release-check"
+    add("--results", type=Path, default=folder, metavar="FOLDER", help="place of logs and results")
     options = parser.parse_intermixed_args()
     parts = options.parts or known
     if unknown := [it for it in parts if it not in known]:
