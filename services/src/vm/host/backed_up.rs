@@ -6,7 +6,7 @@ use blixard_rpc::Result;
 
 use super::lost_records::RUN;
 use crate::vm::{
-    api::Vm,
+    api::{Hardware, Vm},
     backend::is_own_file,
     records::{Record, Store},
 };
@@ -21,6 +21,8 @@ pub struct BackedUpVm {
     pub folder: PathBuf,
     /// Number of overlays without which the machine does not start.
     pub overlays: usize,
+    /// Hardware of the machine.
+    pub hardware: Hardware,
 }
 
 impl BackedUpVm {
@@ -40,6 +42,7 @@ impl BackedUpVm {
         let files = record.spec.disks.iter().filter(|disk| is_own_file(disk));
         Ok(Self {
             vm: record.view(),
+            hardware: record.hardware(),
             folder: Path::new(RUN).join(record.id()?.uuid.simple().to_string()),
             overlays: (record.disks as usize).saturating_sub(files.count()),
         })

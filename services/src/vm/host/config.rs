@@ -1,10 +1,13 @@
 //! [`HostConfig`]: settings of a host.
 
-use std::{fmt, net::SocketAddr};
+use std::net::SocketAddr;
 
-use blixard_rpc::{Channel, Result, dispatch::BoxFuture};
+use blixard_rpc::{Channel, Result};
 
-use super::receive::{Fetch, Readers};
+use super::{
+    entry::{Check, Entry},
+    receive::{Fetch, Readers},
+};
 use crate::vm::{
     api::{DiskFormat, Vm},
     migration::Nodes,
@@ -16,20 +19,10 @@ pub struct HostConfig {
     pub(crate) nodes: Nodes,
     pub(crate) fetch: Fetch,
     pub(crate) readers: Readers,
-    pub(super) before_create: Option<BeforeCreate>,
+    pub(super) entry: Entry,
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) keep_free_bytes: Option<u64>,
     pub(crate) health_check_addresses: Vec<SocketAddr>,
-}
-
-pub(super) struct BeforeCreate(
-    pub(super) Box<dyn Fn(Vm) -> BoxFuture<'static, Result<()>> + Send + Sync>,
-);
-
-impl fmt::Debug for BeforeCreate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("BeforeCreate")
-    }
 }
 
 impl HostConfig {
@@ -39,7 +32,25 @@ impl HostConfig {
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
-        self.before_create = Some(BeforeCreate(Box::new(move |vm| Box::pin(check(vm)))));
+        self.entry.before_create = Check::new(check);
+        self
+    }
+
+    /// Sets the function that may refuse a valid machine that another node offers.
+    #[must_use]
+    pub fn before_receive<F>(mut self, check: impl Fn(Vm) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.entry.before_receive = Check::new(check);
+        self
+    }
+
+    /// Refuses to give a machine a file of another machine, if one of them writes to it. By default,
+    /// such machines only cannot run at the same time.
+    #[must_use]
+    pub const fn exclusive_disks(mut self) -> Self {
+        self.entry.has_exclusive_disks = true;
         self
     }
 

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use blixard_rpc::{Code, Result, Status};
 
-use super::placeholder;
+use super::{entry::Entry, placeholder};
 use crate::vm::{
     api::{Change, DesiredState, Disk, Hardware, VmSpec, VmState, validate},
     backend::{Hypervisor, is_own_file},
@@ -13,8 +13,9 @@ use crate::vm::{
 };
 
 /// Answers `Edit`.
-pub(crate) async fn edit<H: Hypervisor>(
+pub(super) async fn edit<H: Hypervisor>(
     shared: &HostState<H>,
+    entry: &Entry,
     name: String,
     spec: VmSpec,
     wanted: Hardware,
@@ -31,6 +32,8 @@ pub(crate) async fn edit<H: Hypervisor>(
         Ok(record) => check_on_node(&*shared.hypervisor, record, &spec, &wanted).await,
         Err(status) => Err(status.clone()),
     };
+    let files = entry.reserve_files(shared, &name, &spec).await;
+    let possible = possible.and(files.as_ref().map(drop).map_err(Status::clone));
     let exceptions = Arc::clone(&shared.health_check_addresses);
     let named = name.clone();
     let edit = move |record: Option<&Record>, _| {

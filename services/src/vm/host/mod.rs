@@ -15,10 +15,12 @@ mod carry;
 mod config;
 mod console;
 mod edit;
+mod entry;
 mod lost_records;
 mod placeholder;
 mod readers;
 mod receive;
+mod restore;
 mod service;
 mod vm_host;
 

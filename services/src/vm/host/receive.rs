@@ -6,6 +6,7 @@ use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 use blixard_rpc::{Code, Context, Peer, Result, Status, Streaming, call::Sender};
 use tokio::time::{sleep, timeout};
 
+use super::entry::Entry;
 use crate::{
     permit::Permit,
     vm::{
@@ -35,6 +36,15 @@ impl Fetch {
         Self(Some(Arc::new(move |hash, format| {
             Box::pin(fetch(hash, format))
         })))
+    }
+
+    /// Fetches the missing base images of a machine, if the host can.
+    pub(super) async fn bases(&self, record: &Record) -> Result<()> {
+        let Some(fetch) = &self.0 else { return Ok(()) };
+        for disk in record.spec.disks.iter().filter(|it| !it.base.is_empty()) {
+            fetch(disk.base.clone(), disk.format).await?;
+        }
+        Ok(())
     }
 }
 
@@ -82,8 +92,9 @@ impl fmt::Debug for Readers {
 }
 
 /// Answers the `Receive` call of a node that offers a machine.
-pub(crate) async fn receive<H: Hypervisor>(
+pub(super) async fn receive<H: Hypervisor>(
     shared: &HostState<H>,
+    entry: Arc<Entry>,
     (fetch, readers): (&Fetch, &Readers),
     cx: &Context,
     mut parts: Streaming<ReceiveRequest>,
@@ -106,13 +117,18 @@ pub(crate) async fn receive<H: Hypervisor>(
         let admitted = async {
             fetch_bases(&fetch, &readers, &peer, &record).await?;
             check_machine(&shared, &record, &offer).await?;
-            check_files(&readers, &peer, &offer).await
+            check_files(&readers, &peer, &offer).await?;
+            let files = entry
+                .reserve_files(&shared, &record.name, &record.spec)
+                .await?;
+            entry.before_receive.run(&record).await?;
+            Ok(files)
         };
-        if let Err(status) = with_progress(&answers, admitted).await {
+        let _files = match with_progress(&answers, admitted).await {
+            Ok(files) => files,
             // If the caller no longer waits, there is no one to notify.
-            let _ = answers.fail(status).await;
-            return;
-        }
+            Err(status) => return drop(answers.fail(status).await),
+        };
         let migration = Migration {
             id: offer.migration,
             node: sender(&peer),
@@ -137,10 +153,10 @@ pub(crate) async fn receive<H: Hypervisor>(
 }
 
 /// Runs `work`, and tells the waiting caller at regular intervals that it is still in progress.
-async fn with_progress(
+async fn with_progress<T>(
     answers: &Sender<ReceiveResponse>,
-    work: impl Future<Output = Result<()>>,
-) -> Result<()> {
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let mut work = std::pin::pin!(work);
     loop {
         tokio::select! {

@@ -128,11 +128,14 @@ impl<H: Hypervisor> Vms for VmHost<H> {
                     .await,
             );
         }
-        if let Some(check) = &self.0.before_create
-            && known.is_err()
-            && possible.is_ok()
-        {
-            possible = check.0(new.view()).await;
+        let files = self
+            .0
+            .entry
+            .reserve_files(&self.0.shared, &name, &spec)
+            .await;
+        possible = possible.and(files.as_ref().map(drop).map_err(Status::clone));
+        if known.is_err() && possible.is_ok() {
+            possible = self.0.entry.before_create.run(&new).await;
         }
         let content = format!("Create {spec:?}");
         let named = name.clone();
@@ -498,7 +501,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         parts: Streaming<ReceiveRequest>,
     ) -> Result<Streaming<ReceiveResponse>> {
         let images = (&self.0.fetch, &self.0.readers);
-        receive::receive(&self.0.shared, images, cx, parts).await
+        receive::receive(&self.0.shared, Arc::clone(&self.0.entry), images, cx, parts).await
     }
 
     async fn carry(
@@ -529,7 +532,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         hardware: Hardware,
         change: Change,
     ) -> Result<EditResponse> {
-        let answer = edit::edit(&self.0.shared, name, spec, hardware, change);
+        let answer = edit::edit(&self.0.shared, &self.0.entry, name, spec, hardware, change);
         changed_response!(EditResponse, answer.await?)
     }
 

@@ -12,7 +12,8 @@ use tokio::{
 };
 
 use super::{
-    config::{BeforeCreate, HostConfig},
+    config::HostConfig,
+    entry::Entry,
     lost_records,
     receive::{Fetch, Readers},
 };
@@ -45,7 +46,7 @@ pub(super) struct Inner<H> {
     pub(super) shared: HostState<H>,
     pub(super) fetch: Fetch,
     pub(super) readers: Readers,
-    pub(super) before_create: Option<BeforeCreate>,
+    pub(super) entry: Arc<Entry>,
     pub(super) backups: Backups,
     /// Tells the keepers to stop supervising their machines.
     stop: Arc<Notify>,
@@ -146,7 +147,7 @@ impl<H: Hypervisor> VmHost<H> {
             shared,
             fetch: config.fetch,
             readers: config.readers,
-            before_create: config.before_create,
+            entry: Arc::new(config.entry),
             backups: Backups::default(),
             stop,
             keepers: Mutex::new(Some(tokio::spawn(keepers))),
