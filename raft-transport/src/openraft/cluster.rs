@@ -122,6 +122,9 @@ where
                 return Some(leader);
             }
             metrics.last_quorum_acked?.elapsed()
+        } else if self.folder.as_ref().is_some_and(Folder::is_unexpected) {
+            // The heartbeats arrive, but this member refuses them.
+            return None;
         } else {
             let peer = self.transport.peer(leader)?;
             let received =

@@ -190,6 +190,12 @@ impl Folder {
         Err(Status::failed_precondition(problem))
     }
 
+    /// Returns whether the latest request of another member was meant for another folder.
+    #[must_use]
+    pub fn is_unexpected(&self) -> bool {
+        lock(&self.0.expected).is_some()
+    }
+
     /// Returns the reason why this member does not take part in elections, and what the operator can do.
     #[must_use]
     pub fn problem(&self, me: MemberId) -> Option<String> {

@@ -76,6 +76,7 @@ where
     /// `may_elect` is `None` if the application may have disabled elections because of a doubt.
     async fn follow(&self, mut may_elect: Option<bool>) {
         let mut changes = self.raft.server_metrics();
+        let mut redirected = self.redirected.subscribe();
         let mut members = FollowedMembers::new(&self.transport);
         loop {
             let metrics = self.metrics();
@@ -92,14 +93,21 @@ where
             let is_current = metrics.cluster_committed.is_none()
                 || metrics.local_committed >= metrics.cluster_committed;
             if is_current {
-                members.update(&self.transport, &metrics);
+                let nodes = metrics.membership_config.nodes();
+                members.update(
+                    &self.transport,
+                    nodes.map(|(id, node)| (*id, self.redirected(*id, node.into()))),
+                );
             }
             let is_complete = match &self.folder {
                 Some(folder) => self.add_missing_stores(folder, &metrics).await,
                 None => true,
             };
             let changed = if is_current && is_complete && may_campaign {
-                changes.changed().await
+                tokio::select! {
+                    changed = changes.changed() => changed,
+                    _ = redirected.changed() => Ok(()),
+                }
             } else {
                 timeout(RETRY, changes.changed()).await.unwrap_or(Ok(()))
             };
@@ -197,13 +205,14 @@ impl FollowedMembers {
     }
 
     /// Adds, updates and removes members. Unchanged members keep their connections.
-    fn update<C>(&mut self, transport: &Transport, metrics: &RaftMetrics<C>)
-    where
-        C: RaftTypeConfig<NodeId = u64, Node = BasicNode>,
-    {
+    fn update(
+        &mut self,
+        transport: &Transport,
+        members: impl Iterator<Item = (MemberId, MemberInfo)>,
+    ) {
         let mut learnt = BTreeSet::new();
-        for (id, node) in metrics.membership_config.nodes() {
-            let member = MemberInfo::from(node).member(*id);
+        for (id, info) in members {
+            let member = info.member(id);
             let set = member.and_then(|member| {
                 member.map_or(Ok(false), |member| {
                     transport.set_member(member).map(|()| true)
@@ -211,7 +220,7 @@ impl FollowedMembers {
             });
             match set {
                 Ok(true) => {
-                    learnt.insert(*id);
+                    learnt.insert(id);
                 }
                 Ok(false) => {}
                 Err(error) => {

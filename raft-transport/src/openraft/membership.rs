@@ -19,7 +19,7 @@ use openraft::{
     type_config::alias::LogIdOf,
 };
 use tokio::{
-    sync::{Mutex, MutexGuard},
+    sync::{Mutex, MutexGuard, watch},
     time::{sleep, timeout},
 };
 
@@ -50,6 +50,8 @@ where
     pub(super) folder: Option<Folder>,
     /// Held during a change, so that the changes of this member do not interleave.
     pub(super) turn: Arc<Mutex<()>>,
+    /// The recorded information about members, and the information that replaces it on this member.
+    pub(super) redirected: watch::Sender<BTreeMap<MemberId, (MemberInfo, MemberInfo)>>,
 }
 
 /// Role of a member, and the information about it.
@@ -77,6 +79,7 @@ where
             transport,
             folder: None,
             turn: Arc::default(),
+            redirected: watch::Sender::default(),
         }
     }
 
@@ -259,6 +262,36 @@ where
         self.change(ChangeMembers::SetNodes([(id, info.into())].into()), true)
             .await
             .map(drop)
+    }
+
+    /// Makes this member call another one at the addresses in `to`, or at the recorded ones again.
+    ///
+    /// This needs no leader, and so helps after the addresses of a majority have changed. The member
+    /// must prove its recorded key there. The effect ends when the recorded addresses change, as they
+    /// do with [`relocate`](Self::relocate), or when this member restarts.
+    pub fn redirect(&self, id: MemberId, to: Option<MemberInfo>) {
+        let recorded = self.members().remove(&id).map(|it| it.info);
+        self.redirected.send_modify(|all| {
+            all.remove(&id);
+            all.extend(recorded.zip(to).map(|it| (id, it)));
+        });
+    }
+
+    /// Returns the recorded information about a member with the addresses at which this member calls it.
+    #[must_use]
+    pub fn redirected(&self, id: MemberId, mut recorded: MemberInfo) -> MemberInfo {
+        if let Some((from, to)) = self.redirected.borrow().get(&id)
+            && ["key", "iroh", "grpc"]
+                .iter()
+                .all(|it| from.field(it) == recorded.field(it))
+        {
+            for name in ["iroh", "grpc"] {
+                if let Some(address) = to.field(name) {
+                    recorded = recorded.with_field(name, address);
+                }
+            }
+        }
+        recorded
     }
 
     /// Transfers the leadership to another voter, and waits until it leads.
@@ -564,6 +597,7 @@ where
             transport: self.transport.clone(),
             folder: self.folder.clone(),
             turn: Arc::clone(&self.turn),
+            redirected: self.redirected.clone(),
         }
     }
 }

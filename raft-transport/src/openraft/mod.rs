@@ -42,7 +42,7 @@ pub use membership::{MemberStanding, Membership};
 pub use network::{Carry, Client, Clients};
 pub use open::{Durability, StoreOptions, open};
 pub use recover::{Recovery, recover};
-pub use restore::restore;
+pub use restore::{members_in, restore};
 pub use snapshot_file::SnapshotFile;
 pub use state::{State, View};
 pub use state_export::StateExport;
