@@ -133,28 +133,42 @@ impl Layout {
             )
         })?;
         let mut urls = BTreeMap::new();
-        let members = text
+        let mut parse = |line: &str| {
+            let mut words = line.split_whitespace();
+            let member = Member {
+                id: words.next()?.parse().ok()?,
+                key: words.next()?.parse().ok()?,
+                iroh: words.next()?.parse().ok()?,
+                grpc: words.next()?.parse().ok()?,
+            };
+            urls.extend(words.next().map(|url| (member.id, url.to_owned())));
+            Some(member)
+        };
+        let lines = text
+            .trim_start_matches('\u{feff}')
             .lines()
-            .map(|line| {
-                let parts: Vec<&str> = line.split(' ').collect();
-                let [id, key, iroh, grpc, ref url @ ..] = parts[..] else {
-                    return Err(io::Error::other(format!("not a member: {line}")));
-                };
-                let id = id.parse().map_err(io::Error::other)?;
-                urls.extend(url.first().map(|url| (id, (*url).to_owned())));
-                Ok(Member {
-                    id,
-                    key: key.parse().map_err(io::Error::other)?,
-                    iroh: iroh.parse().map_err(io::Error::other)?,
-                    grpc: grpc.parse().map_err(io::Error::other)?,
-                })
-            })
-            .collect::<io::Result<_>>()?;
+            .filter(|it| !it.trim().is_empty());
+        let members = lines.map(|line| parse(line).ok_or_else(|| io::Error::other(format!(
+            "the file `members` has the line {line:?}: expected are an id, a key and two addresses with ports"
+        ))));
+        let members = members.collect::<io::Result<_>>()?;
         Ok(Self {
             folder: folder.to_owned(),
             urls,
             members,
         })
+    }
+
+    /// Returns the keys of a folder with other members than its file lists.
+    pub(crate) fn with_members(
+        folder: &Path,
+        (members, urls): (Vec<Member>, BTreeMap<u64, String>),
+    ) -> Self {
+        Self {
+            folder: folder.to_owned(),
+            urls,
+            members,
+        }
     }
 
     /// Returns the folder of the cluster.

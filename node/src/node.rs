@@ -40,8 +40,11 @@ use crate::{
         directory::Directory, enter::enter, gate::Gate, introduce::Introducer,
         tokens::TokensService,
     },
-    config::{ConfigFile, ImageSettings, NodeConfig, PageSettings, VmSettings, log, over_both},
-    control::{self, ControlHost, ControlServer, Publisher, Routing, Shared},
+    config::{
+        ConfigFile, ImageSettings, MemberSettings, NodeConfig, PageSettings, VmSettings, log,
+        over_both,
+    },
+    control::{self, ControlHost, ControlServer, OwnFolder, Publisher, Routing, Shared},
     disabled::Disabled,
     monitor::{
         Events, Host,
@@ -143,6 +146,7 @@ impl Node {
             folder: config.authority_folder(),
             tls: tls.cloned(),
         };
+        certify_own_host(&config, &certificates);
 
         // The endpoint, and the connections to other members.
         let connections = Connections::new();
@@ -177,6 +181,7 @@ impl Node {
         let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), data).await?;
         let directory = Directory::new(Arc::clone(&replica), config.members.clone(), dialler);
         let shared = Shared::new(config.node.id, Arc::clone(&replica), directory.clone());
+        let own_folder = Arc::new(OwnFolder::open(shared.clone(), &config));
         let publisher = Publisher::new(shared.clone());
         let mut cluster = replica.cluster();
         if let Some(me) = config.members.iter().find(|it| it.id == config.node.id) {
@@ -210,8 +215,11 @@ impl Node {
                     images.map(|images| (images, others(config.node.id, directory.clone())));
                 let host =
                     HostConfig::default().health_check_addresses(hosts.health_check_addresses);
-                let publisher = publisher.clone();
-                let host = host.before_create(move |vm| publisher.clone().claim(vm));
+                let (creator, receiver) = (publisher.clone(), publisher.clone());
+                let host = host
+                    .exclusive_disks()
+                    .before_create(move |vm| creator.clone().claim(vm))
+                    .before_receive(move |vm| receiver.clone().announce(vm));
                 let opened = open_machines(settings, data, host, nodes, images).await;
                 disabled.unless_damaged("machines", MACHINES, opened, &components)?
             }
@@ -224,7 +232,11 @@ impl Node {
         let watched = probes::start(
             &config,
             &components,
-            &cluster,
+            raft_condition(
+                Arc::clone(&replica),
+                Arc::clone(&own_folder),
+                directory.clone(),
+            ),
             (&transport, distances.clone()),
             endpoint.as_ref(),
             machines.as_ref(),
@@ -259,6 +271,8 @@ impl Node {
             runs_machines: config.vm.is_some(),
             copies: data.join("machines.copy.new"),
         });
+        let guard = shared.clone();
+        let host = host.guarded(move |id, how| control::check_departure(guard.clone(), id, how));
         let (reloads, raft) = (Arc::new(Reloads::default()), cluster.clone());
         let sources = Sources {
             reloads: Arc::clone(&reloads),
@@ -292,6 +306,7 @@ impl Node {
             routing: Arc::clone(&routing),
             carried: carried.clone(),
             gate: gate.clone(),
+            admissions: admissions.clone(),
             raft: transport.clone(),
             machines: machines.clone(),
             certificates: certificates.clone(),
@@ -302,7 +317,11 @@ impl Node {
             .add(ControlServer::new(control.clone()))
             .layer(from_fn(move |request: Request, next: Next| {
                 callers.note_caller(&request);
-                next.run(request)
+                let checked = own_folder.check(&request);
+                async move {
+                    checked?;
+                    next.run(request).await
+                }
             }))
             .layer(gate.clone())
             .layer(carried)
@@ -359,6 +378,12 @@ impl Node {
         if let Some(endpoint) = endpoint.clone() {
             tasks.spawn(async move { network.join_relays(&endpoint).await });
         }
+        tasks.spawn(control::find_moved_members(shared.clone()));
+        tasks.spawn(control::admit_admins(
+            shared.clone(),
+            gate.clone(),
+            admissions.clone(),
+        ));
         tasks.spawn(admissions.follow());
         if let Some(machines) = &machines {
             tasks.spawn(publisher.run(machines.clone()));
@@ -484,6 +509,44 @@ impl Node {
         }
         if let Some(endpoint) = self.endpoint {
             let _ = tokio::time::timeout(CLOSE_PATIENCE, endpoint.close()).await;
+        }
+    }
+}
+
+/// Adds the host in the node's own URL to its certificate, because the address may have changed.
+fn certify_own_host(config: &NodeConfig, certificates: &Holder) {
+    let me = config.members.iter().find(|it| it.id == config.node.id);
+    if let Some(Ok(Some(peer))) = me.map(MemberSettings::grpc_peer)
+        && certificates.is_self_issued()
+        && let Err(error) = certificates.add_name(peer.host().trim_matches(['[', ']']).to_owned())
+    {
+        tracing::warn!(error = %OneLine(&error), "the certificate lacks the address of this node");
+    }
+}
+
+/// Returns the probe of the component `raft`.
+fn raft_condition(
+    replica: Arc<Replica>,
+    folder: Arc<OwnFolder>,
+    directory: Directory,
+) -> impl Fn() -> Condition {
+    move || {
+        let removed = || {
+            replica.is_removed().then(|| {
+                "this node was removed from its cluster: `blixard member add` takes it back"
+                    .to_owned()
+            })
+        };
+        if let Some(why) = folder
+            .problem()
+            .or_else(|| replica.blocked())
+            .or_else(removed)
+        {
+            return Condition::NotServing(why);
+        }
+        match (replica.cluster().condition(), directory.outdated_address()) {
+            (Condition::Serving, Some(why)) => Condition::Degraded(why),
+            (condition, _) => condition,
         }
     }
 }

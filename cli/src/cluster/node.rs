@@ -7,8 +7,8 @@ use blixard_node::{
     command::{MemberCommand, NodeCommand},
 };
 use blixard_services::{
-    node::{NodeHealth as _, NodeHealthClient},
-    status::{NodeStatus as _, NodeStatusClient},
+    node::{NodeHealth as _, NodeHealthClient, ServingState},
+    status::{NodeStatus as _, NodeStatusClient, RaftRole},
 };
 use clap::Subcommand;
 use serde_json::json;
@@ -64,32 +64,59 @@ async fn status(nodes: &Nodes) -> Result<()> {
         );
         tokio::try_join!(health.check(), status.raft(), status.version())
     });
-    let answers = answers.await?;
+    let (answers, drained) = tokio::join!(answers, nodes.admin.drained());
+    let answers = answers?;
     let (mut list, mut rows) = (
         Vec::new(),
         vec![["NODE", "STATE", "ROLE", "TERM", "VERSION", "UP", "REASON"].map(str::to_owned)],
     );
     for (id, (health, raft, version)) in &answers.found {
+        // A leader that is cut off, or waits for its disk, cannot learn of its successor.
+        let is_deposed = raft.role == RaftRole::Leader && raft.leader != Some(*id);
+        let role = word(if is_deposed {
+            RaftRole::Unspecified
+        } else {
+            raft.role
+        });
+        let maintenance = drained
+            .contains(id)
+            .then(|| format!("in maintenance until `blixard member resume {id}`"));
+        let reasons = Some(health.reason.clone())
+            .filter(|it| !it.is_empty())
+            .into_iter()
+            .chain(maintenance);
         let mut json = to_json("node.v1.CheckResponse", *id, health)?;
-        json["raft"] = json!({ "role": word(raft.role), "term": raft.term, "leader": raft.leader });
+        json["raft"] = json!({ "role": role, "term": raft.term, "leader": raft.leader });
         json["version"] = version.version.as_str().into();
+        json["maintenance"] = drained.contains(id).into();
         list.push(json);
         rows.push([
             id.to_string(),
             word(health.state),
-            word(raft.role),
+            role,
             raft.term.to_string(),
             version.version.clone(),
             age(version.started_at),
-            health.reason.clone(),
+            Vec::from_iter(reasons).join("; "),
         ]);
     }
     nodes.output.result(&list.into(), table(rows))?;
     answers.complete()?;
-    if answers.found.iter().any(|it| it.1.1.leader.is_none()) {
-        return Err(Error::failed(NO_LEADER));
+    let sick = answers.found.iter().filter(|(_, (health, raft, _))| {
+        raft.leader.is_none() || health.state == ServingState::NotServing
+    });
+    let sick = Vec::from_iter(sick.map(|it| it.0));
+    if sick.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    // `--node` may leave out all members that know the leader.
+    let named = answers.found.iter().find_map(|it| it.1.1.leader);
+    Err(Error::failed(match nodes.admin.leader().await.or(named) {
+        Some(leader) => {
+            format!("node {leader} leads, but the nodes {sick:?} do not serve: see their reasons")
+        }
+        None => NO_LEADER.to_owned(),
+    }))
 }
 
 /// Spells the examples of a `member` command as `node member`.

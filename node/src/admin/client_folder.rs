@@ -1,19 +1,23 @@
 //! The folder with the keys and the list of members that commands use.
 
 use std::{
-    env,
+    env, io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use blixard_rpc::runner::Prefer;
+use blixard_rpc::runner::{MigrationStrategy, Prefer};
 use blixard_services::cluster::{
-    ClusterAdmin as _, ListResponse, MemberReachability, MemberStatus,
+    ClusterAdmin as _, ListResponse, Member, MemberReachability, MemberStatus,
 };
 use tokio::time::timeout;
 
-use super::{files::write_members, install, status::Admin};
-use crate::Failure;
+use super::{
+    files::{listed, read_members, write_members},
+    install,
+    status::Admin,
+};
+use crate::{Failure, layout::Layout};
 
 /// Returns the folder that commands use if the user names none: `BLIXARD_CLUSTER`, the current folder if it lists members, or the folder of
 /// `node install`.
@@ -57,8 +61,7 @@ impl Admin {
             .iter()
             .filter(|it| it.status != MemberStatus::Joined && admin.channels.contains_key(&it.id));
         if kept.count() * 2 >= admin.channels.len()
-            && admin.trusts(&list).await
-            && write_members(folder, &list.members).unwrap_or_default()
+            && admin.save(folder, &list).await.unwrap_or_default()
         {
             admin = admin.reopen(prefer, folder).await?;
         }
@@ -67,6 +70,27 @@ impl Admin {
             .iter()
             .filter(|it| it.reachable == MemberReachability::Unreachable);
         Ok((admin, down.map(|it| it.id).collect()))
+    }
+
+    /// Writes a trusted list to the folder, and returns whether the folder has changed. A member keeps
+    /// its address if it answers only there, because the cluster may not know yet that it has moved.
+    pub(super) async fn save(&self, folder: &Path, list: &ListResponse) -> io::Result<bool> {
+        if !self.trusts(list).await {
+            return Ok(false);
+        }
+        let (known, mut members) = (read_members(folder)?, list.members.clone());
+        for new in &mut members {
+            let old = known
+                .iter()
+                .find(|it| it.key == new.key && (&it.iroh, &it.grpc) != (&new.iroh, &new.grpc));
+            if let Some(old) = old
+                && !answers_at(folder, new).await
+                && self.answers(old.id).await
+            {
+                (new.iroh, new.grpc) = (old.iroh.clone(), old.grpc.clone());
+            }
+        }
+        write_members(folder, &members)
     }
 
     async fn members(&self) -> Option<ListResponse> {
@@ -84,5 +108,17 @@ impl Admin {
     }
 }
 
+/// Returns whether a member answers at these addresses. A new endpoint knows no other path to it.
+pub(super) async fn answers_at(folder: &Path, member: &Member) -> bool {
+    let layout = Layout::with_members(folder, listed(std::slice::from_ref(member)));
+    let Ok(admin) = Admin::with_layout(MigrationStrategy::default(), &layout).await else {
+        return false;
+    };
+    let answers = timeout(ADDRESS_PATIENCE, admin.answers(member.id)).await;
+    let _ = timeout(CLOSE_PATIENCE, admin.close()).await;
+    answers.unwrap_or_default()
+}
+
+const ADDRESS_PATIENCE: Duration = Duration::from_secs(4);
 const MEMBERS_PATIENCE: Duration = Duration::from_secs(1);
 const CLOSE_PATIENCE: Duration = Duration::from_millis(50);

@@ -36,6 +36,40 @@ pub struct NewNode {
 ///
 /// Returns an error if the file cannot be written.
 pub fn write_members(folder: &Path, members: &[Member]) -> io::Result<bool> {
+    let (known, urls) = listed(members);
+    // The file is replaced at once, because other commands may read it.
+    let draft = folder.join(format!("members.{}.tmp", std::process::id()));
+    layout::create_folder(&draft)?;
+    Layout::write(&draft, &known, &urls)?;
+    let (file, new) = (folder.join("members"), draft.join("members"));
+    let is_new = !known.is_empty() && fs::read(&file).ok() != Some(fs::read(&new)?);
+    if is_new {
+        durable::rename(&new, &file)?;
+    }
+    fs::remove_dir_all(draft)?;
+    Ok(is_new)
+}
+
+/// Reads the list that [`write_members`] has written.
+pub(super) fn read_members(folder: &Path) -> io::Result<Vec<Member>> {
+    let layout = Layout::open(folder)?;
+    let known = |address: String| {
+        Some(address)
+            .filter(|it| !it.ends_with(":0"))
+            .unwrap_or_default()
+    };
+    let members = layout.members.iter().map(|it| Member {
+        id: it.id,
+        key: it.key.to_string(),
+        iroh: known(it.iroh.to_string()),
+        grpc: known(layout.url(it)),
+        ..Member::default()
+    });
+    Ok(members.collect())
+}
+
+/// Returns the members in the form of a [`Layout`], and the URLs that have host names.
+pub(super) fn listed(members: &[Member]) -> (Vec<layout::Member>, BTreeMap<u64, String>) {
     let (mut known, mut urls) = (Vec::new(), BTreeMap::new());
     for member in members
         .iter()
@@ -55,17 +89,7 @@ pub fn write_members(folder: &Path, members: &[Member]) -> io::Result<bool> {
             grpc: grpc.parse().unwrap_or(UNKNOWN),
         });
     }
-    // The file is replaced at once, because other commands may read it.
-    let draft = folder.join(format!("members.{}.tmp", std::process::id()));
-    layout::create_folder(&draft)?;
-    Layout::write(&draft, &known, &urls)?;
-    let (file, new) = (folder.join("members"), draft.join("members"));
-    let is_new = !known.is_empty() && fs::read(&file).ok() != Some(fs::read(&new)?);
-    if is_new {
-        durable::rename(&new, &file)?;
-    }
-    fs::remove_dir_all(draft)?;
-    Ok(is_new)
+    (known, urls)
 }
 
 /// Writes the configuration file of a new node, and the files that it names. `own` is the folder for the keys and the data of the node.

@@ -1,6 +1,7 @@
 //! Commands that list and change the members of a cluster. Changes return a description of their result.
 
 use std::{
+    collections::BTreeSet,
     fmt::Write as _,
     path::Path,
     time::{Duration, SystemTime},
@@ -11,8 +12,9 @@ use blixard_services::cluster::{
     ClusterAdmin as _, ClusterAdminClient, ListResponse, MemberReachability, MemberStatus,
     NewMember, NewToken, PeerRole,
 };
+use blixard_services::vm::VmsClient;
 
-use super::{files, status::Admin};
+use super::status::Admin;
 use crate::{
     Failure,
     cluster::{
@@ -20,7 +22,8 @@ use crate::{
         token::Token,
         tokens::{Tokens as _, TokensClient, id_of},
     },
-    control::Control as _,
+    control::{Control as _, Fate},
+    monitor::inventory,
     program::program,
     quoted::quoted,
 };
@@ -36,16 +39,19 @@ pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
     if list.leader.is_none() {
         eprintln!("the cluster has no leader; the list may be outdated");
     }
-    if admin.trusts(&list).await
-        && let Err(error) = files::write_members(folder, &list.members)
-    {
+    let drained = admin.drained().await;
+    if let Err(error) = admin.save(folder, &list).await {
         eprintln!(
             "the list of nodes in {} cannot be updated: {error}",
             folder.display()
         );
     }
     admin.close().await;
-    Ok(if json { to_json(&list) } else { table(&list) })
+    Ok(if json {
+        to_json(&list, &drained)
+    } else {
+        table(&list, &drained)
+    })
 }
 
 /// Adds a node.
@@ -94,7 +100,11 @@ pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
         introduce(admin, cluster, id).await;
         match cluster.replace(id).await {
             Ok(done) if done.changed => {
-                return Ok(format!("node {id} has received all data and votes"));
+                let lost = lost_with(admin, id, true).await;
+                let undo = if lost.is_empty() { "" } else { UNDO_REPLACE };
+                return Ok(format!(
+                    "node {id} has received all data and votes{lost}{undo}"
+                ));
             }
             Ok(_) => return Ok(format!("node {id} has its data; nothing was changed")),
             // The member does not respond.
@@ -233,6 +243,35 @@ async fn introduce(admin: &Admin, cluster: &ClusterAdminClient, id: u64) {
     }
 }
 
+/// Returns a line of advice for each machine that was lost with a node, and that the node has not restored.
+pub(super) async fn lost_with(admin: &Admin, id: u64, is_running: bool) -> String {
+    let known = admin.machines(None).await.unwrap_or_default();
+    let kept = known.iter().filter(|it| it.fate == Fate::Kept);
+    let mut present = BTreeSet::from_iter(kept.map(|it| it.vm.uuid.clone()));
+    if let Some(node) = admin.channels.get(&id).filter(|_| is_running) {
+        let node = VmsClient::new(node.clone()).with(admin.patience().await);
+        present.extend(
+            inventory::machines(&node)
+                .await
+                .into_iter()
+                .map(|it| it.uuid),
+        );
+    }
+    let lost = known
+        .iter()
+        .filter(|it| it.node == id && !present.contains(&it.vm.uuid));
+    lost.map(|it| {
+        format!(
+            "\n{0} is lost: `blixard vm recreate {0}` creates it again",
+            OneLine(&it.vm.name)
+        )
+    })
+    .collect()
+}
+
+const UNDO_REPLACE: &str =
+    "\nif the old data folder still exists, start the node with it, and repeat this command";
+
 fn next_step(token: &str) -> String {
     format!("On the new machine:\n  {} join {token} FOLDER", program())
 }
@@ -247,17 +286,16 @@ pub(super) async fn change(
     let done = change(&admin, &cluster).await;
     if done.is_ok()
         && let Ok(list) = cluster.list().await
-        && admin.trusts(&list).await
     {
-        files::write_members(folder, &list.members)?;
+        admin.save(folder, &list).await?;
     }
     admin.close().await;
     done
 }
 
-fn table(list: &ListResponse) -> String {
+fn table(list: &ListResponse, drained: &[u64]) -> String {
     let mut rows =
-        vec![["id", "role", "reachable", "iroh", "grpc", "data folder"].map(str::to_owned)];
+        vec![["id", "role", "reachable", "iroh", "grpc", "data folder", ""].map(str::to_owned)];
     for member in &list.members {
         rows.push([
             member.id.to_string(),
@@ -266,6 +304,12 @@ fn table(list: &ListResponse) -> String {
             or_dash(&member.iroh),
             or_dash(&member.grpc),
             or_dash(&member.store),
+            if drained.contains(&member.id) {
+                "in maintenance"
+            } else {
+                ""
+            }
+            .to_owned(),
         ]);
     }
     let mut text = aligned(&rows);
@@ -302,17 +346,18 @@ fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
     text
 }
 
-fn to_json(list: &ListResponse) -> String {
+fn to_json(list: &ListResponse, drained: &[u64]) -> String {
     let members = list.members.iter().map(|it| {
         format!(
-            r#"{{"id":{},"role":"{}","reachable":"{}","key":{},"iroh":{},"grpc":{},"store":{}}}"#,
+            r#"{{"id":{},"role":"{}","reachable":"{}","key":{},"iroh":{},"grpc":{},"store":{},"maintenance":{}}}"#,
             it.id,
             status(it.status),
             reachable(it.reachable),
             quoted(&it.key),
             quoted(&it.iroh),
             quoted(&it.grpc),
-            quoted(&it.store)
+            quoted(&it.store),
+ drained.contains(&it.id)
         )
     });
     let clients = list.clients.iter().map(|it| {
@@ -401,7 +446,7 @@ mod tests {
             }],
         };
         assert_eq!(
-            table(&list),
+            table(&list, &[]),
             "id  role    reachable  iroh           grpc  data folder\n\
              1   leader  yes        10.0.0.1:7000  -     -\n\
              12  joined  yes        10.0.0.1:7000  -     -\n\
@@ -409,7 +454,7 @@ mod tests {
              client  role    key\n\
              a\"\\n    viewer  07\n"
         );
-        let json = to_json(&list);
+        let json = to_json(&list, &[]);
         assert!(
             json.starts_with(
                 r#"{"leader":1,"members":[{"id":1,"role":"leader","reachable":"yes","key":"","#

@@ -1,5 +1,6 @@
 //! The commands of an administrator that create, inspect and change nodes and clusters.
 
+pub(crate) mod address;
 pub(crate) mod authority;
 pub mod check;
 mod client_folder;
@@ -11,6 +12,7 @@ pub mod install;
 pub mod join;
 pub mod member;
 pub mod recover;
+pub mod repair;
 pub mod status;
 mod template;
 pub mod transport;

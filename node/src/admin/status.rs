@@ -62,6 +62,14 @@ impl Admin {
     async fn open(strategy: MigrationStrategy, folder: &Path) -> Result<Self, Failure> {
         let layout = Layout::open(folder)
             .map_err(|error| format!("{}: no cluster was made here: {error}", folder.display()))?;
+        Self::with_layout(strategy, &layout).await
+    }
+
+    pub(super) async fn with_layout(
+        strategy: MigrationStrategy,
+        layout: &Layout,
+    ) -> Result<Self, Failure> {
+        let folder = layout.folder();
         let network = Relays::open(folder)?.network();
         let network = network.map_err(|why| format!("{}: {why}", folder.display()))?;
         // gRPC does not pass NAT.
@@ -144,11 +152,13 @@ impl Admin {
             let cluster = ClusterAdminClient::new(channel);
             match answer {
                 Ok(status) if status.leader.is_some() => return Ok(cluster),
+                // A node that has lost its data knows no members.
+                Ok(status) if status.members.is_empty() && without_leader.is_some() => {}
                 Ok(_) => without_leader = Some(cluster),
                 Err(error) => problems += &format!("\n  node {id}: {error}"),
             }
         }
-        without_leader.ok_or_else(|| format!("no member of the cluster responds:{problems}").into())
+        without_leader.ok_or_else(|| format!("no member of the cluster responds:{problems}\n(if the addresses have changed, or this key was removed, see `blixard node repair --help`)").into())
     }
 
     /// Returns whether a list may replace the members that this client knows. The list must come

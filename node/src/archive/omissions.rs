@@ -85,6 +85,13 @@ impl Omissions {
         Ok((!lines.is_empty()).then(|| format!("Missing in the backup:{lines}{remedy}")))
     }
 
+    pub(crate) fn has_overlays(&self, node: u64, machine: &BackedUpVm) -> bool {
+        let folder = Path::new(&format!("nodes/{node}")).join(&machine.folder);
+        let files = self.files.keys().filter(|it| it.starts_with(&folder));
+        let overlays = files.filter(|it| it.extension().is_some_and(|it| it == "qcow2"));
+        overlays.count() >= machine.overlays
+    }
+
     /// Names the files that a machine needs beside the archive. A qcow2 file cannot add to them,
     /// because nodes refuse backing files.
     fn needs(&self, node: u64, machine: &BackedUpVm) -> Vec<String> {
@@ -100,10 +107,7 @@ impl Omissions {
         let mut needs: Vec<_> = named
             .map(|(kind, name)| format!("the {kind} {name}"))
             .collect();
-        let folder = Path::new(&format!("nodes/{node}")).join(&machine.folder);
-        let files = self.files.keys().filter(|it| it.starts_with(&folder));
-        let overlays = files.filter(|it| it.extension().is_some_and(|it| it == "qcow2"));
-        if overlays.count() < machine.overlays {
+        if !self.has_overlays(node, machine) {
             needs.push(format!("a lost disk in {}", machine.folder.display()));
         }
         needs

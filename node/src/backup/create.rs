@@ -1,7 +1,7 @@
 //! Commands that create and check backups of a running cluster.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     num::NonZeroU32,
     path::Path,
     time::{Duration, Instant},
@@ -13,13 +13,15 @@ use blixard_services::{
         BackUpResponse, BackupContent, BackupPart, ClusterAdmin as _, ClusterAdminClient,
         MemberStatus,
     },
-    vm::VmsClient,
+    vm::{Vms as _, VmsClient},
 };
+use futures_util::future::join_all;
 
 use crate::{
     Failure,
     admin::status::Admin,
     archive::{self, ArchiveWriter, Description, Omissions, archiver::Archiver},
+    control::{Fate, needs_upgrade},
     monitor::inventory,
 };
 
@@ -94,18 +96,21 @@ async fn write_all(
         .iter()
         .filter(|it| it.status != MemberStatus::Joined);
     let members: BTreeSet<u64> = members.map(|it| it.id).collect();
+    let asked = members.iter().map(async |id| {
+        let why = match nodes {
+            Nodes::All => absence(admin, *id).await?,
+            Nodes::Some(chosen) if chosen.contains(id) => return None,
+            Nodes::Some(_) => "of `--nodes`".to_owned(),
+        };
+        Some((*id, why))
+    });
+    let absent = BTreeMap::from_iter(join_all(asked).await.into_iter().flatten());
     let chosen = match nodes {
-        Nodes::All => {
-            // A member that the folder does not know yet is an error below.
-            let asked = members.iter().map(async |id| {
-                (!admin.channels.contains_key(id) || admin.answers(*id).await).then_some(*id)
-            });
-            futures_util::future::join_all(asked)
-                .await
-                .into_iter()
-                .flatten()
-                .collect()
-        }
+        Nodes::All => members
+            .iter()
+            .copied()
+            .filter(|id| !absent.contains_key(id))
+            .collect(),
         Nodes::Some(chosen) => chosen.clone(),
     };
     if let Some(unknown) = chosen.difference(&members).next() {
@@ -132,16 +137,10 @@ async fn write_all(
             format!("the machines of node {id} cannot be read: {error}\nUse `--nodes` to choose other nodes, or `--nodes none`.")
         })?;
     }
-    for id in members.difference(&chosen) {
-        omissions.add(
-            *id,
-            match nodes {
-                Nodes::All => "all machines, because the node does not answer",
-                Nodes::Some(_) => "all machines, because of `--nodes`",
-            },
-        )?;
+    for (id, why) in &absent {
+        omissions.add(*id, &format!("all machines, because {why}"))?;
     }
-    add_latecomers(admin, &mut omissions).await?;
+    add_missing_machines(admin, &mut omissions).await?;
     let added = omissions.added();
     let size_bytes = added.len() as u64;
     archive.begin(archive::OMITTED.to_owned()).await?;
@@ -150,20 +149,49 @@ async fn write_all(
     Ok((chosen, omissions.report()?))
 }
 
-/// Notes the machines that have arrived on a node after the node was copied.
-async fn add_latecomers(admin: &Admin, omissions: &mut Omissions) -> Result<(), Failure> {
+/// Returns the reason why a node cannot report its machines. A node that the folder does not know
+/// yet causes an error later.
+async fn absence(admin: &Admin, id: u64) -> Option<String> {
+    let node = VmsClient::new(admin.channels.get(&id)?.clone()).with(admin.patience().await);
+    if !admin.answers(id).await {
+        return Some("the node does not answer".to_owned());
+    }
+    let refusal = node.list(String::new()).await.err()?;
+    (refusal.code() == Code::Unavailable).then(|| refusal.message().to_owned())
+}
+
+/// Notes each machine that a node or the cluster knows, and that the archive lacks.
+async fn add_missing_machines(admin: &Admin, omissions: &mut Omissions) -> Result<(), Failure> {
     let copied = omissions.machines()?;
-    let uuids: BTreeSet<_> = copied.values().flatten().map(|it| &it.vm.uuid).collect();
+    let mut missing = Vec::new();
     for (id, channel) in admin.channels.iter().filter(|it| copied.contains_key(it.0)) {
         let node = VmsClient::new(channel.clone()).with(admin.patience().await);
-        for vm in inventory::machines(&node).await {
-            if !uuids.contains(&vm.uuid) {
-                let text = format!(
-                    "the machine {}, which was being moved, created or deleted",
-                    vm.name
-                );
-                omissions.add(*id, &text)?;
-            }
+        let own = inventory::machines(&node).await.into_iter();
+        missing.extend(own.map(|vm| (*id, vm, ", which was being moved, created or deleted")));
+    }
+    let known = match admin.machines(None).await {
+        Err(status) if needs_upgrade(&status) => Vec::new(),
+        known => known?,
+    };
+    missing.extend(known.into_iter().map(|it| {
+        (
+            it.node,
+            it.vm,
+            if it.fate == Fate::Lost {
+                ", which is lost"
+            } else {
+                ""
+            },
+        )
+    }));
+    let mut named = BTreeSet::new();
+    for vm in copied.into_values().flatten().map(|it| it.vm) {
+        // The claim of a name has no UUID.
+        named.extend([(vm.name.clone(), String::new()), (vm.name, vm.uuid)]);
+    }
+    for (id, vm, why) in missing {
+        if named.insert((vm.name.clone(), vm.uuid)) {
+            omissions.add(id, &format!("the machine {}{why}", vm.name))?;
         }
     }
     Ok(())

@@ -1,19 +1,15 @@
 //! Creates a lost machine on another node, from its base images or from a backup.
 
-use std::{
-    io::{self, Read as _},
-    path::{Path, PathBuf},
-};
+use std::path::Path;
 
-use blixard_rpc::{Context, Status, Streaming, status::OneLine};
+use blixard_rpc::{Context, Status, status::OneLine};
 use blixard_services::vm::{Change, Hardware, Vm, VmState, Vms as _, VmsClient};
-use tokio::task::spawn_blocking;
 
+use super::{disk_files::DiskFiles, saved::Saved};
 use crate::{
     Failure,
     admin::{hosts::by_free_memory, status::Admin},
-    archive::{self, Omissions},
-    control::{Control as _, DiskPart, Fate, Placed},
+    control::{Control as _, Fate, Placed},
 };
 
 /// Creates a lost machine on one of `nodes`, without starting it. Returns the node, the machine, and
@@ -21,12 +17,28 @@ use crate::{
 ///
 /// # Errors
 ///
-/// Fails if the machine is not lost, if the backup lacks it, or if no node has its images.
+/// Fails if the machine is not lost, if the backup lacks it, if no node has its images, or if one of
+/// its disks is a file. [`recreate_with`] accepts such a machine.
 pub async fn recreate(
     admin: &Admin,
     name: &str,
     nodes: &[u64],
     backup: Option<&Path>,
+) -> Result<(u64, Vm, Vec<String>), Failure> {
+    recreate_with(admin, name, nodes, backup, &DiskFiles::default()).await
+}
+
+/// Creates a lost machine like [`recreate`], with the files that the operator has chosen as its disks.
+///
+/// # Errors
+///
+/// Also fails if `files` lacks a disk, or if another machine uses one of the files.
+pub async fn recreate_with(
+    admin: &Admin,
+    name: &str,
+    chosen: &[u64],
+    backup: Option<&Path>,
+    files: &DiskFiles,
 ) -> Result<(u64, Vm, Vec<String>), Failure> {
     let mut known = admin.records(Some(name)).await?;
     let lost = Vec::from_iter(
@@ -38,21 +50,21 @@ pub async fn recreate(
     known.retain(|it| it.fate != Fate::Forgotten);
     // A machine that has never run is left from an interrupted command.
     let (mut old, nodes) = match known.into_iter().min_by_key(|it| it.fate != Fate::Kept) {
-        Some(it) if it.fate == Fate::Lost => (it, by_free_memory(admin, nodes).await),
-        Some(it) if it.vm.state == VmState::Created && !lost.is_empty() && admin.answers(it.node).await => { let node = it.node; (it, vec![node]) }
+        Some(it) if it.fate == Fate::Lost => (it, by_free_memory(admin, chosen).await),
+        Some(it) if it.vm.state == VmState::Created && !lost.is_empty() && chosen.contains(&it.node) && admin.answers(it.node).await => { let node = it.node; (it, vec![node]) }
         Some(Placed { node, .. }) => return Err(format!("{name} belongs to node {node}; if that node is gone for ever, run `blixard member lost {node}`").into()),
         None => return Err(format!("there is no vm {name:?}; `blixard vm ls` lists the names").into()),
     };
-    let saved = match backup.map(Path::to_owned) {
-        Some(path) => {
-            let vm = old.vm.clone();
-            Some(spawn_blocking(move || Saved::find(path, &vm, &lost)).await??)
-        }
+    let saved = match backup {
+        Some(path) => Some(find(path, &old.vm, &lost).await?),
         None => None,
     };
     if let Some(saved) = &saved {
         // An overlay belongs to the position of its disk.
-        old.vm.spec.disks.clone_from(&saved.vm.spec.disks);
+        old.vm.spec.disks.clone_from(&saved.machine.vm.spec.disks);
+    }
+    if old.fate == Fate::Lost || saved.is_some() {
+        files.apply(&mut old.vm, chosen)?;
     }
     let mut problems = String::new();
     for node in nodes {
@@ -69,12 +81,12 @@ pub async fn recreate(
         if let Some(saved) = saved {
             admin
                 .control(node)?
-                .restore_disks(&Context::background(), saved.disks())
+                .restore_disks(&Context::background(), saved.disks(None))
                 .await?;
         }
         return Ok((node, vm, losses));
     }
-    Err(format!("no node can create {name}; bring its files to a node, for example with `blixard image share`:{problems}").into())
+    Err(format!("no node can create {name}; a node needs its kernel, its disks and its base images (`blixard image share`):{problems}").into())
 }
 
 /// Forgets a lost machine. Returns its node, or `None` if none of the machines with this name is lost.
@@ -97,6 +109,18 @@ pub async fn forget(admin: &Admin, known: &[Placed]) -> Result<Option<u64>, Stat
         })
         .await?;
     Ok(Some(lost.node))
+}
+
+/// Finds a machine in a backup, or else one of its `lost` predecessors.
+async fn find(path: &Path, vm: &Vm, lost: &[String]) -> Result<Saved, Failure> {
+    let all = Saved::read_all(path).await?.into_iter();
+    let found = all
+        .filter(|it| lost.contains(&it.machine.vm.uuid))
+        .max_by_key(|it| it.machine.vm.uuid == vm.uuid);
+    let found = found.ok_or_else(|| {
+        format!("{} lacks the machine {}, or has only another one with its name: see `blixard vm restore`; nothing was changed", path.display(), vm.name)
+    })?;
+    found.complete()
 }
 
 /// Applies the settings that are not part of the specification.
@@ -136,72 +160,3 @@ fn losses(vm: &Vm, node: u64, backup: Option<&str>) -> Vec<String> {
         .chain(["the memory, the console output and the snapshots of the old machine".to_owned()])
         .collect()
 }
-
-/// A machine in a backup.
-struct Saved {
-    archive: PathBuf,
-    folder: PathBuf,
-    created: String,
-    vm: Vm,
-}
-
-impl Saved {
-    /// Checks the archive, and finds the machine or else one of its `lost` predecessors.
-    fn find(archive: PathBuf, vm: &Vm, lost: &[String]) -> io::Result<Self> {
-        let mut files = Omissions::default();
-        let created = archive::read(&archive, |file, _, data| files.note(file, data))?
-            .created
-            .to_string();
-        let all = files
-            .machines()?
-            .into_iter()
-            .flat_map(|(node, all)| all.into_iter().map(move |it| (node, it)));
-        let found = all
-            .filter(|it| lost.contains(&it.1.vm.uuid))
-            .max_by_key(|it| it.1.vm.uuid == vm.uuid);
-        let (node, found) = found.ok_or_else(|| {
-            io::Error::other(format!(
-                "{} lacks the machine {}, or has only another one with its name; nothing was changed",
-                archive.display(),
-                vm.name
-            ))
-        })?;
-        Ok(Self {
-            archive,
-            folder: Path::new(&format!("nodes/{node}")).join(found.folder),
-            created,
-            vm: found.vm,
-        })
-    }
-
-    fn disks(self) -> Streaming<DiskPart> {
-        let (parts, stream) = Streaming::strict_channel(4);
-        spawn_blocking(move || {
-            let sent = archive::read(&self.archive, |path, _, content| {
-                let file = path.strip_prefix(&self.folder).ok().and_then(Path::to_str);
-                let Some(file) = file.filter(|it| it.ends_with(".qcow2")) else {
-                    return Ok(());
-                };
-                loop {
-                    let mut data = Vec::with_capacity(PART_BYTES);
-                    if content.take(PART_BYTES as u64).read_to_end(&mut data)? == 0 {
-                        return Ok(());
-                    }
-                    let part = DiskPart {
-                        machine: self.vm.name.clone(),
-                        file: file.to_owned(),
-                        data: data.into(),
-                    };
-                    parts.blocking_send(part).map_err(io::Error::other)?;
-                }
-            });
-            // Otherwise the stream ends with an error.
-            if sent.is_ok() {
-                parts.finish();
-            }
-        });
-        stream
-    }
-}
-
-const PART_BYTES: usize = 1 << 20;

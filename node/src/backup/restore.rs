@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, restore};
+use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, members_in, restore};
 use blixard_services::data_folder::DataFolder;
 
 use crate::{
@@ -47,6 +47,7 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
         let mut omissions = Omissions::default();
         let machines = extract(path, &draft.0, id, &mut omissions)?;
         let missing = omissions.report()?;
+        check_files(&config, &draft.0, &omissions)?;
         if !machines_only {
             let options = StoreOptions::default().member(&config.raft.cluster, id);
             let snapshot = SnapshotFile::open(draft.0.join(archive::STATE))?;
@@ -125,6 +126,39 @@ fn extract(path: &Path, to: &Path, id: u64, omissions: &mut Omissions) -> io::Re
         omissions.note(file, fs::File::open(&place).map_err(failed)?)
     })?;
     Ok(has_machines)
+}
+
+/// Refuses to give the machines of another node the files of this host that only have the same names.
+fn check_files(config: &NodeConfig, draft: &Path, archive: &Omissions) -> io::Result<()> {
+    let (id, Some(vm)) = (config.node.id, &config.vm) else {
+        return Ok(());
+    };
+    let machines = archive.machines()?.remove(&id).unwrap_or_default();
+    let disks = machines
+        .iter()
+        .flat_map(|it| &it.vm.spec.disks)
+        .filter(|it| it.base.is_empty());
+    let files = Vec::from_iter(
+        disks
+            .map(|it| vm.images.join(&it.image))
+            .filter(|it| it.exists()),
+    );
+    if files.is_empty() {
+        return Ok(());
+    }
+    let members = members_in(&SnapshotFile::open(draft.join(archive::STATE))?)?;
+    let saved = members.get(&id).and_then(|it| it.field("key"));
+    if config
+        .members
+        .iter()
+        .any(|it| it.id == id && saved == Some(&it.key.to_string()))
+    {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "the backup may come from another host, and its machines would use the existing files {files:?}: \
+         move them away, repeat the command, and then put the disks of the machines there; nothing was changed"
+    )))
 }
 
 /// Checks that a data folder is new. An interrupted restore may have left files.

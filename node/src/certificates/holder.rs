@@ -22,12 +22,19 @@ pub(crate) struct Holder {
 impl Holder {
     /// Returns the end of the validity of the node's certificate.
     pub(crate) fn expiry(&self) -> Option<SystemTime> {
-        Some(
-            first(&fs::read_to_string(&self.tls.as_ref()?.certificate_file).ok()?)
-                .ok()?
-                .valid
-                .end,
-        )
+        Some(self.own()?.valid.end)
+    }
+
+    /// Returns whether the authority in the folder has issued the node's certificate.
+    pub(crate) fn is_self_issued(&self) -> bool {
+        let authority = Authority::open(&self.folder).ok();
+        authority
+            .zip(self.own())
+            .is_some_and(|(authority, own)| authority.has_issued(&own))
+    }
+
+    fn own(&self) -> Option<Fields> {
+        first(&fs::read_to_string(&self.tls.as_ref()?.certificate_file).ok()?).ok()
     }
 
     pub(crate) fn add_name(&self, host: String) -> Result<(), Failure> {

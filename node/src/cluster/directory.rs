@@ -43,12 +43,14 @@ impl Directory {
     /// Returns the members. Before the node belongs to a cluster, these are the members in its configuration file.
     #[must_use]
     pub fn members(&self) -> Vec<MemberSettings> {
-        let members = self.0.replica.membership().members();
+        let membership = self.0.replica.membership();
+        let members = membership.members();
         if members.is_empty() {
             return self.0.configured.clone();
         }
         let known = members.into_iter().filter_map(|(id, standing)| {
-            MemberSettings::of(id, &standing.info).or_else(|| self.configured(id).cloned())
+            MemberSettings::of(id, &membership.redirected(id, standing.info))
+                .or_else(|| self.configured(id).cloned())
         });
         known.collect()
     }
@@ -66,6 +68,23 @@ impl Directory {
         members.get(&id).is_some_and(|member| {
             let known = member.info.field("key");
             known.is_none_or(|known| known.eq_ignore_ascii_case(key))
+        })
+    }
+
+    /// Returns the remedy if a member is reached only at its address in the configuration file.
+    pub(crate) fn outdated_address(&self) -> Option<String> {
+        let membership = self.0.replica.membership();
+        membership.members().into_iter().find_map(|(id, standing)| {
+            let used = membership.redirected(id, standing.info.clone());
+            let options = ["iroh", "grpc"]
+                .into_iter()
+                .filter_map(|it| Some(format!(" --{it} {}", used.field(it)?)));
+            (used != standing.info).then(|| {
+                format!(
+                    "node {id} has moved: run `blixard member address {id}{}`",
+                    String::from_iter(options)
+                )
+            })
         })
     }
 

@@ -25,6 +25,11 @@ pub fn prepare(data: &Path) -> io::Result<()> {
     )
 }
 
+/// Returns whether the node has joined, and is no member yet.
+pub(crate) fn is_pending(data: &Path) -> bool {
+    data.join(MARK).exists()
+}
+
 /// Asks the other members to add this node, until it votes. Does nothing without the mark.
 pub async fn enter(data: &Path, id: u64, directory: Directory) {
     let mark = data.join(MARK);

@@ -193,6 +193,20 @@ impl Gate {
         self.sources().covers(key, role)
     }
 
+    /// Returns the administrators that the access file lists, with their names and keys.
+    pub(crate) fn admins_in_file(&self) -> Vec<Record> {
+        let sources = self.sources();
+        let listed = toml::from_str::<File>(&sources.file)
+            .into_iter()
+            .flat_map(|it| it.peers);
+        let listed = listed.filter_map(|(name, peer)| {
+            Some(Record::new(peer.get("key")?.as_str()?).with("name", name))
+        });
+        listed
+            .filter(|it| sources.covers(it.key(), Role::Admin))
+            .collect()
+    }
+
     /// Returns the name of a peer for people, or else its key.
     pub(crate) fn name_of(&self, key: &str) -> String {
         let sources = self.sources();

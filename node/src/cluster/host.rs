@@ -36,6 +36,7 @@ use tokio::time::sleep;
 use super::{
     admission::{Admission, REPLACES, Record},
     admission_store::AdmissionStore,
+    departure::{Departure, Guard},
     directory::Directory,
     gate::Gate,
     peers,
@@ -57,11 +58,13 @@ use crate::{
 /// The leader performs all operations, and the other members forward them. An operation that has begun continues if its caller disconnects,
 /// so that it is not left half done. If the leader fails, the same operation can be repeated.
 #[derive(Clone)]
-pub struct ClusterHost(
-    Arc<Parts>,
+pub struct ClusterHost {
+    parts: Arc<Parts>,
+    guard: Option<Arc<Guard>>,
     /// Key of the client for which this clone performs a call, if it is known.
-    Option<String>,
-);
+    caller: Option<String>,
+    departure: Departure,
+}
 
 /// Parts of a node that the cluster service uses.
 pub struct Parts {
@@ -93,15 +96,42 @@ impl ClusterHost {
     pub fn new(parts: Parts) -> Self {
         // Fails if no backup was interrupted.
         let _ = fs::remove_dir_all(&parts.copies);
-        Self(Arc::new(parts), None)
+        Self {
+            parts: Arc::new(parts),
+            guard: None,
+            caller: None,
+            departure: Departure::default(),
+        }
+    }
+
+    /// Sets the check that protects the machines of a member that leaves.
+    pub(crate) fn guarded<F>(
+        mut self,
+        guard: impl Fn(u64, Departure) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.guard = Some(Arc::new(move |id, how| Box::pin(guard(id, how))));
+        self
+    }
+
+    async fn check_departure(&self, id: u64, how: Departure) -> Result<()> {
+        match &self.guard {
+            Some(guard) => guard(id, how).await,
+            None => Ok(()),
+        }
     }
 
     fn called_by(&self, caller: Option<String>) -> Self {
-        Self(Arc::clone(&self.0), caller)
+        Self {
+            caller,
+            ..self.clone()
+        }
     }
 
     fn caller(&self) -> Option<&str> {
-        self.1.as_deref()
+        self.caller.as_deref()
     }
 
     /// Calls `attempt` with the id of the leader. During an election, waits for the new leader.
@@ -111,10 +141,15 @@ impl ClusterHost {
     ) -> Result<T> {
         let give_up = Instant::now() + ELECTION_PATIENCE;
         loop {
-            let leader = self.0.status.leader();
+            let leader = self.leader();
             let done = match leader {
                 Some(id) if id == self.id() => attempt(id).await,
-                Some(id) => self.0.replica.while_led_by(id, attempt(id)).await.flatten(),
+                Some(id) => self
+                    .parts
+                    .replica
+                    .while_led_by(id, attempt(id))
+                    .await
+                    .flatten(),
                 None => Err(self.no_leader()),
             };
             match done {
@@ -122,7 +157,7 @@ impl ClusterHost {
                 // The leader has changed during the operation.
                 Err(status)
                     if status.code() == Code::FailedPrecondition
-                        && self.0.status.leader() != leader
+                        && self.leader() != leader
                         && Instant::now() < give_up => {}
                 done => return done,
             }
@@ -159,17 +194,18 @@ impl ClusterHost {
             if leader == self.id() {
                 return Tokens::forward(self, revoke.clone()).await;
             }
-            let leader = TokensClient::new(self.0.directory.channel(leader)?);
+            let leader = TokensClient::new(self.parts.directory.channel(leader)?);
             leader.forward(revoke.clone()).await
         });
         done.await
     }
 
     async fn ask(&self, leader: u64, operation: Operation) -> Result<Outcome> {
-        let mut leader = ClusterAdminClient::new(self.0.directory.channel(leader)?);
+        let mut options = self.departure.options();
         if let Some(caller) = self.caller() {
-            leader = leader.with(CallOptions::new().metadata(CALLER, caller));
+            options = options.metadata(CALLER, caller);
         }
+        let leader = ClusterAdminClient::new(self.parts.directory.channel(leader)?).with(options);
         let cx = Context::with_deadline(OPERATION_DEADLINE);
         Ok(leader.forward(&cx, operation).await?.outcome)
     }
@@ -179,7 +215,7 @@ impl ClusterHost {
         // The member that has checked the caller's role may not know the latest removals.
         if let Some(caller) = self.caller()
             && operation != Operation::List
-            && self.0.admissions.current().await?.is_removed(caller)
+            && self.parts.admissions.current().await?.is_removed(caller)
         {
             return Err(Status::permission_denied(CALLER_REMOVED));
         }
@@ -196,7 +232,7 @@ impl ClusterHost {
                 Operation::Join(token) => {
                     let key = token.peer.key.clone();
                     let joined = host.admit(token).await?;
-                    host.0.gate.audit(Some(&key), &action);
+                    host.parts.gate.audit(Some(&key), &action);
                     return Ok(Outcome::Joined(joined));
                 }
                 Operation::Enter(id) => host.enter(id).await?,
@@ -221,12 +257,12 @@ impl ClusterHost {
     }
 
     fn audit(&self, action: &str) {
-        self.0.gate.audit(self.caller(), action);
+        self.parts.gate.audit(self.caller(), action);
     }
 
     /// Checks that a majority of the other voters answers now. Heartbeats notice a failure only later.
     async fn check_quorum_without(&self, id: u64) -> Result<()> {
-        let members = self.0.replica.membership().members().into_iter();
+        let members = self.parts.replica.membership().members().into_iter();
         let voters: Vec<_> = members
             .filter(|it| it.1.is_voter && it.0 != id)
             .map(|it| it.0)
@@ -236,9 +272,9 @@ impl ClusterHost {
                 id,
                 id == self.id()
                     || self
-                        .0
+                        .parts
                         .directory
-                        .answers(id, self.0.replica.patience())
+                        .answers(id, self.parts.replica.patience())
                         .await,
             )
         };
@@ -257,11 +293,15 @@ impl ClusterHost {
     }
 
     fn id(&self) -> u64 {
-        self.0.transport.id()
+        self.parts.transport.id()
+    }
+
+    fn leader(&self) -> Option<u64> {
+        self.parts.replica.leader()
     }
 
     fn no_leader(&self) -> Status {
-        let members = self.0.directory.members();
+        let members = self.parts.directory.members();
         let members: Vec<u64> = members.iter().map(|it| it.id).collect();
         Status::unavailable(format!(
             "the cluster has no leader: a majority of the members {members:?} must run and reach each other; if a majority is lost for ever, use `node recover`"
@@ -269,34 +309,34 @@ impl ClusterHost {
     }
 
     async fn members(&self) -> Result<ListResponse> {
-        let admission = self.0.admissions.local().await?;
-        let members = self.0.directory.members();
-        let standings = self.0.replica.membership().members();
-        let status = self.0.status.cluster()?;
+        let admission = self.parts.admissions.local().await?;
+        let members = self.parts.directory.members();
+        let standings = self.parts.replica.membership().members();
+        let status = self.parts.status.cluster()?;
         Ok(peers::response(&admission, &members, &standings, &status))
     }
 
     /// Returns the current member with this id, but not a node that has joined and is not a member yet.
     fn member(&self, id: u64) -> Option<MemberSettings> {
-        let members = self.0.replica.membership().members();
+        let members = self.parts.replica.membership().members();
         members.get(&id)?;
-        self.0.directory.member(id).ok()
+        self.parts.directory.member(id).ok()
     }
 
     fn is_voter(&self, id: u64) -> bool {
-        let members = self.0.replica.membership().members();
+        let members = self.parts.replica.membership().members();
         members.get(&id).is_some_and(|it| it.is_voter)
     }
 
     /// Adds a node that has joined with a token.
     async fn enter(&self, id: u64) -> Result<bool> {
-        let admission = self.0.admissions.current().await?;
+        let admission = self.parts.admissions.current().await?;
         let Some(joined) = admission.node(id) else {
             if self.member(id).is_some() {
                 return Ok(false);
             }
             return Err(Status::not_found(format!(
-                "no node with the id {id} has joined: create a token with `node token --role node --id {id}`, and use it on the node with `node join`"
+                "no node with the id {id} has joined: describe a former member with --key, --iroh and --grpc from its own file, or create a token with `node token --role node --id {id}`, and use it on the node with `node join`"
             )));
         };
         let info = peers::info(joined);
@@ -304,22 +344,23 @@ impl ClusterHost {
             Some(member) if member.key.to_string() == joined.key() => {
                 let is_new = !self.is_voter(id);
                 if is_new {
-                    self.0.replica.membership().add(id, info).await?;
+                    self.parts.replica.membership().add(id, info).await?;
                 }
                 is_new
             }
             Some(_) if joined.get(REPLACES).is_some() => {
-                self.0.replica.membership().replace(id, info).await?;
+                self.check_departure(id, Departure::Orderly).await?;
+                self.parts.replica.membership().replace(id, info).await?;
                 true
             }
             Some(_) => return Err(peers::in_use(id)),
             None => {
-                self.0.replica.membership().add(id, info).await?;
+                self.parts.replica.membership().add(id, info).await?;
                 true
             }
         };
         // Also completes a replacement that was interrupted here.
-        let is_admitted = self.0.admissions.change(|admission| {
+        let is_admitted = self.parts.admissions.change(|admission| {
             let Some(joined) = admission.peer(joined.key()).cloned() else {
                 return Ok(false);
             };
@@ -336,7 +377,7 @@ impl ClusterHost {
             Ok(true)
         });
         if !is_admitted.await? {
-            self.0.replica.membership().remove(id).await?;
+            self.parts.replica.membership().remove(id).await?;
             return Err(removed_meanwhile(id));
         }
         Ok(is_new)
@@ -345,12 +386,12 @@ impl ClusterHost {
     /// Adds a node. If the caller describes the node, it needs no token. Such a node gets its role
     /// after it has become a voter, so that a failed call grants nothing.
     async fn add_member(&self, new: &NewMember) -> Result<bool> {
-        let admission = self.0.admissions.current().await?;
+        let admission = self.parts.admissions.current().await?;
         let id = new.id;
         let Some(node) = self.without_token(new, &admission)? else {
             return self.enter(id).await;
         };
-        let (membership, is_new) = (self.0.replica.membership(), !self.is_voter(id));
+        let (membership, is_new) = (self.parts.replica.membership(), !self.is_voter(id));
         if let Err(status) = membership.add(id, peers::info(&node)).await {
             // A learner would receive the data of the cluster. `ABORTED` means that another call
             // may still be adding it.
@@ -363,7 +404,7 @@ impl ClusterHost {
             }
             return Err(status);
         }
-        let granted = self.0.admissions.change(|admission| {
+        let granted = self.parts.admissions.change(|admission| {
             self.member(id).ok_or_else(|| removed_meanwhile(id))?;
             admission.set_peer(node);
             Ok(is_new)
@@ -395,19 +436,22 @@ impl ClusterHost {
         }
         if let Some(member) = member {
             // An earlier call may have been interrupted.
-            let standing = self.0.gate.standing(&Peer::Key(*member.key.as_bytes()));
+            let standing = self.parts.gate.standing(&Peer::Key(*member.key.as_bytes()));
             let is_done = self.is_voter(id) && standing == Some(Standing::Node);
             return (!is_done)
                 .then(|| peers::node(&peers::described(&member)))
                 .transpose();
         }
+        let last = admission.removed().filter(|it| it.id() == Some(id)).last();
+        if let Some(former) = last.filter(|it| it.role() == Some(Role::Node)) {
+            return Ok(Some(former.clone()));
+        }
         // The node is one of those with which the cluster began. The configuration file counts only
         // if the cluster knows no later key for the id.
-        let Some(configured) = self.0.directory.configured(id) else {
+        let Some(configured) = self.parts.directory.configured(id) else {
             return Ok(None);
         };
         let node = peers::node(&peers::described(configured))?;
-        let last = admission.removed().filter(|it| it.id() == Some(id)).last();
         if last.map_or_else(
             || admission.is_removed(node.key()),
             |it| !it.has_key(node.key()),
@@ -422,24 +466,35 @@ impl ClusterHost {
     /// Removes a node, and all nodes that have joined to replace it.
     async fn remove_member(&self, id: u64) -> Result<bool> {
         // Confirms that this member leads, and so knows the current members.
-        self.0.admissions.current().await?;
+        let admission = self.parts.admissions.current().await?;
         let member = self.member(id);
         if member.is_some() {
+            self.check_departure(id, self.departure).await?;
             self.check_quorum_without(id).await?;
             if id == self.id() {
                 self.hand_over().await?;
                 return Err(Status::unavailable("another member becomes the leader"));
             }
-            self.0.replica.membership().remove(id).await?;
+            // Only the file of the node that leaves may list the caller.
+            self.check_administered(&admission, None)?;
+            self.parts.replica.membership().remove(id).await?;
         }
-        let changed = self.0.admissions.change(|admission| {
+        let changed = self.parts.admissions.change(|admission| {
             let mut keys = admission.keys_of_node(id);
             // If an earlier attempt was interrupted, only the role is left.
-            let configured = self.0.directory.configured(id).filter(|_| keys.is_empty());
+            let configured = self
+                .parts
+                .directory
+                .configured(id)
+                .filter(|_| keys.is_empty());
             keys.extend(member.as_ref().or(configured).map(|it| it.key.to_string()));
             let mut changed = member.is_some();
             for key in keys {
-                changed |= admission.remove_node(id, &key);
+                changed |= match member.as_ref().filter(|it| it.key.to_string() == key) {
+                    // With the addresses, `Add` can take the removal back.
+                    Some(member) => admission.remove(peers::node(&peers::described(member))?),
+                    None => admission.remove_node(id, &key),
+                };
             }
             Ok(changed)
         });
@@ -448,7 +503,7 @@ impl ClusterHost {
 
     /// Transfers the leadership to the voter with the longest log.
     async fn hand_over(&self) -> Result<()> {
-        let replicas = self.0.status.raft()?.replicas;
+        let replicas = self.parts.status.raft()?.replicas;
         let voters = replicas.iter().filter(|it| self.is_voter(it.id));
         let next = voters.max_by_key(|it| it.matched_index).map(|it| it.id);
         let next = next.ok_or_else(|| {
@@ -468,7 +523,7 @@ impl ClusterHost {
             // The leader has its data.
             return Ok(false);
         }
-        let health = NodeHealthClient::new(self.0.directory.channel(id)?);
+        let health = NodeHealthClient::new(self.parts.directory.channel(id)?);
         let options = CallOptions::new().deadline(PING_DEADLINE);
         match health.with(options).check().await {
             // A node without data may not know this one yet.
@@ -480,14 +535,14 @@ impl ClusterHost {
             _ => {}
         }
         let store = |host: &Self| {
-            let members = host.0.replica.membership().members();
+            let members = host.parts.replica.membership().members();
             members.get(&id).and_then(|it| it.info.store())
         };
         // An interrupted attempt leaves a learner that has the new folder already.
         let (before, was_voter) = (store(self), self.is_voter(id));
         // The member runs where it did before, but with another folder.
         let info = MemberInfo::default();
-        self.0.replica.membership().replace(id, info).await?;
+        self.parts.replica.membership().replace(id, info).await?;
         Ok(store(self) != before || !was_voter)
     }
 
@@ -503,9 +558,9 @@ impl ClusterHost {
                 "node {id} is a learner: it can lead after it has received the log and become a voter"
             )));
         }
-        self.0.replica.membership().transfer(id).await?;
+        self.parts.replica.membership().transfer(id).await?;
         let leads = async {
-            while self.0.status.leader() != Some(id) {
+            while self.parts.status.leader() != Some(id) {
                 sleep(PAUSE).await;
             }
         };
@@ -519,8 +574,8 @@ impl ClusterHost {
     }
 
     async fn revoke_client(&self, client: &str) -> Result<bool> {
-        let members = self.0.directory.members();
-        self.0
+        let members = self.parts.directory.members();
+        self.parts
             .admissions
             .change(|admission| {
                 let known = {
@@ -542,55 +597,90 @@ impl ClusterHost {
                         "{client} is a node: remove it with its id"
                     )));
                 }
-                Ok(admission.remove(record))
+                let changed = admission.remove(record);
+                self.check_administered(admission, self.caller())?;
+                Ok(changed)
             })
             .await
     }
 
+    /// Checks that an administrator remains. Only another node's file may list the caller.
+    fn check_administered(&self, admission: &Admission, caller: Option<&str>) -> Result<()> {
+        let gate = &self.parts.gate;
+        let listed = gate.admins_in_file();
+        let joined = admission
+            .peers()
+            .filter(|it| gate.covers(it.key(), Role::Admin));
+        let mut admins = listed.iter().chain(joined).map(Record::key).chain(caller);
+        if admins.any(|key| !admission.is_removed(key)) {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(
+            "the cluster would lose its last administrator: add another one first, with `blixard node token --role admin` and `blixard node join`; nothing was changed",
+        ))
+    }
+
     async fn store_token(&self, token: &TokenRecord) -> Result<std::time::SystemTime> {
-        let members: Vec<u64> = self.0.directory.members().iter().map(|it| it.id).collect();
-        self.0
+        if let Some(id) = token
+            .token
+            .id
+            .filter(|id| token.token.replace && self.member(*id).is_some())
+        {
+            self.check_departure(id, Departure::Orderly).await?;
+        }
+        let members: Vec<u64> = self
+            .parts
+            .directory
+            .members()
+            .iter()
+            .map(|it| it.id)
+            .collect();
+        self.parts
             .admissions
             .add_token_of(self.caller(), token, &members)
             .await
     }
 
     async fn admit(&self, mut token: TokenUse) -> Result<JoinResponse> {
-        let members = self.0.directory.members();
+        let members = self.parts.directory.members();
         // The new node of a cluster on iroh alone opens no port for gRPC.
         if members.iter().all(|it| it.grpc.is_none()) {
             token.peer.grpc.clear();
         }
         let admitted = self
-            .0
+            .parts
             .admissions
-            .admit(&token, &members, &self.0.authority)
+            .admit(&token, &members, &self.parts.authority)
             .await?;
         let mut response = JoinResponse {
-            cluster: self.0.transport.config().cluster.clone(),
+            cluster: self.parts.transport.config().cluster.clone(),
             members: self.members().await?.members,
             ..admitted
         };
         if let Some(node) = &mut response.node {
             node.access = self
-                .0
+                .parts
                 .gate
                 .file_for_node()
                 .map_err(|error| Status::internal(error.to_string()))?;
-            let key = self.0.authority.join(KEY_FILE);
+            let key = self.parts.authority.join(KEY_FILE);
             node.authority_key = fs::read_to_string(&key)
                 .map_err(|error| Status::internal(format!("{}: {error}", key.display())))?;
-            self.0.transport.mode().name().clone_into(&mut node.carry);
-            node.election_timeout = Some(self.0.transport.config().election_timeout);
+            self.parts
+                .transport
+                .mode()
+                .name()
+                .clone_into(&mut node.carry);
+            node.election_timeout = Some(self.parts.transport.config().election_timeout);
         }
         Ok(response)
     }
 
     /// Copies the machines of this node, and sends the copy. The files are deleted at once, and remain readable while they are sent.
     async fn back_up_machines(&self) -> Result<Streaming<BackUpResponse>> {
-        let machines = match &self.0.machines {
+        let machines = match &self.parts.machines {
             Some(machines) => machines,
-            None if self.0.runs_machines => {
+            None if self.parts.runs_machines => {
                 return Err(Status::failed_precondition(
                     "its machine service is disabled, because a file is damaged: `node status` prints the reason",
                 ));
@@ -599,7 +689,7 @@ impl ClusterHost {
         };
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let next = NEXT.fetch_add(1, Ordering::Relaxed);
-        let copy = self.0.copies.join(next.to_string());
+        let copy = self.parts.copies.join(next.to_string());
         let copied = machines.back_up(&copy).await;
         let files = copied.and_then(|copied| {
             let files = Provided::folder(&copy).map_err(|error| {
@@ -609,7 +699,7 @@ impl ClusterHost {
         });
         // Both fail if nothing was copied, and the second one also during another backup.
         let _ = fs::remove_dir_all(&copy);
-        let _ = fs::remove_dir(&self.0.copies);
+        let _ = fs::remove_dir(&self.parts.copies);
         let (copied, files) = files?;
         let outside = copied.files.iter().map(|file| {
             format!("the disk {file} is not in the backup, because it is in the folder of images: copy it while its machine is stopped")
@@ -631,7 +721,7 @@ impl ClusterHost {
 
 impl ClusterAdmin for ClusterHost {
     async fn list(&self) -> Result<ListResponse> {
-        let mut list = match self.0.status.leader() {
+        let mut list = match self.leader() {
             None => self.members().await?,
             Some(_) => match self.perform(Operation::List).await? {
                 Outcome::List(list) => list,
@@ -640,7 +730,7 @@ impl ClusterAdmin for ClusterHost {
         };
         if self
             .caller()
-            .is_some_and(|key| !self.0.gate.covers(key, Role::Operator))
+            .is_some_and(|key| !self.parts.gate.covers(key, Role::Operator))
         {
             list.clients.clear();
         }
@@ -685,7 +775,7 @@ impl ClusterAdmin for ClusterHost {
     }
 
     async fn create_token(&self, token: NewToken) -> Result<CreateTokenResponse> {
-        let mut members = self.0.directory.members();
+        let mut members = self.parts.directory.members();
         // This member comes first, because only its access file may list the issuer.
         members.sort_by_key(|it| it.id != self.id());
         let members = members.iter().filter_map(|it| Some((it.key, it.iroh?)));
@@ -710,7 +800,7 @@ impl ClusterAdmin for ClusterHost {
 
     async fn join(&self, cx: &Context, peer: NewPeer) -> Result<JoinResponse> {
         // `Gate` admits only callers with a role or with a token.
-        let Some(key) = self.0.gate.token(cx.peer()) else {
+        let Some(key) = self.parts.gate.token(cx.peer()) else {
             return Err(Status::permission_denied(
                 "the caller must connect over iroh with the secret key of a token",
             ));
@@ -725,8 +815,8 @@ impl ClusterAdmin for ClusterHost {
     async fn back_up(&self, content: BackupContent) -> Result<Streaming<BackUpResponse>> {
         match content {
             BackupContent::State => {
-                let description = archive::describe(&self.0.transport.config().cluster);
-                let state = Provided::state(archive::STATE, self.0.replica.back_up().await?);
+                let description = archive::describe(&self.parts.transport.config().cluster);
+                let state = Provided::state(archive::STATE, self.parts.replica.back_up().await?);
                 let description = Provided::text(archive::DESCRIPTION, description);
                 self.audit("takes a backup of the replicated data");
                 Ok(provide::send(Vec::new(), vec![description, state]))
@@ -740,12 +830,12 @@ impl ClusterAdmin for ClusterHost {
 
     async fn forward(&self, cx: &Context, operation: Operation) -> Result<ForwardResponse> {
         let enters = matches!(operation, Operation::Enter(_));
-        let members = self.0.transport.members();
+        let members = self.parts.transport.members();
         let sender = members.iter().find(|it| it.is(cx.peer())).map(|it| it.id());
         // The transport also knows former members from the configuration file. They may only ask
         // for the members, and complete their own removal.
         let is_permitted = |id| {
-            self.0.directory.has_id(id)
+            self.parts.directory.has_id(id)
                 || [Operation::List, Operation::Remove(id)].contains(&operation)
         };
         if !enters && !sender.is_some_and(is_permitted) {
@@ -757,7 +847,7 @@ impl ClusterAdmin for ClusterHost {
             let outcome = Outcome::List(self.members().await?);
             return Ok(ForwardResponse { outcome });
         }
-        if self.0.status.leader() != Some(self.id()) {
+        if self.parts.status.leader() != Some(self.id()) {
             return Err(Status::unavailable("this member is not the leader"));
         }
         let caller = cx.metadata().get(CALLER).filter(|it| peers::is_key(it));
@@ -765,7 +855,7 @@ impl ClusterAdmin for ClusterHost {
             .called_by(
                 caller
                     .map(str::to_owned)
-                    .or_else(|| self.1.clone().filter(|_| enters)),
+                    .or_else(|| self.caller.clone().filter(|_| enters)),
             )
             .lead(operation)
             .await?;
@@ -785,7 +875,7 @@ impl Tokens for ClusterHost {
     }
 
     async fn forward(&self, revoke: Option<String>) -> Result<Vec<TokenInfo>> {
-        let admissions = self.0.admissions.clone();
+        let admissions = self.parts.admissions.clone();
         let Some(id) = revoke else {
             return Ok(tokens::list(&admissions.current().await?));
         };
@@ -803,7 +893,10 @@ impl Tokens for ClusterHost {
 /// receive.
 impl Dispatch for ClusterHost {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        let host = self.called_by(self.0.gate.key_of(&request.peer));
+        let host = Self {
+            departure: Departure::of(&request),
+            ..self.called_by(self.parts.gate.key_of(&request.peer))
+        };
         if request
             .method
             .descriptor()
@@ -826,7 +919,7 @@ impl Dispatch for ClusterHost {
 impl fmt::Debug for ClusterHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClusterHost")
-            .field("transport", &self.0.transport)
+            .field("transport", &self.parts.transport)
             .finish_non_exhaustive()
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod admission_store;
+mod departure;
 pub mod dialler;
 pub mod directory;
 pub mod enter;
@@ -13,4 +14,5 @@ mod revoked;
 pub mod token;
 pub mod tokens;
 
+pub(crate) use departure::Departure;
 pub use host::{ClusterHost, Parts};

@@ -14,7 +14,7 @@ use clap::{
 
 use crate::{
     Failure,
-    admin::{hosts, member},
+    admin::{address, hosts, member},
 };
 
 /// Lists and changes the members of a cluster
@@ -45,6 +45,7 @@ impl MemberCommand {
             | Action::Replace(node)
             | Action::Lead(node)
             | Action::Drain(node)
+            | Action::Resume(node)
             | Action::Lost(node)
             | Action::Address { node, .. } => &node.folder,
             Action::Rm { peer, .. } => &peer.folder,
@@ -86,13 +87,14 @@ impl MemberCommand {
                 Err(_) => member::remove(folder, &peer.value).await,
             },
             Action::Drain(node) => hosts::drain(folder, node.value).await,
+            Action::Resume(node) => hosts::resume(folder, node.value).await,
             Action::Lost(node) => hosts::lose(folder, node.value).await,
             Action::Address {
                 node,
                 host,
                 iroh,
                 grpc,
-            } => hosts::set_address(folder, node.value, host, [iroh, grpc]).await,
+            } => address::set(folder, node.value, host, [iroh, grpc]).await,
             Action::Replace(node) => member::replace(folder, node.value).await,
             Action::Lead(node) => member::lead(folder, node.value).await,
         }
@@ -131,9 +133,13 @@ enum Action {
         #[arg(long)]
         force: bool,
     },
-    /// Moves all machines of a node to other nodes
+    /// Moves all machines of a node to other nodes; it receives none until `member resume`
     #[command(after_help = "Examples:\n  blixard member drain 3")]
     Drain(Operand<u64>),
+    /// Returns a drained node to service
+    #[command(after_help = "Examples:\n  blixard member resume 3")]
+    #[command(aliases = ["undrain", "uncordon"])]
+    Resume(Operand<u64>),
     /// Removes a node that is gone, so that its machines can be created elsewhere
     ///
     /// Switch the host off first. If it is only cut off, its machines run until it reaches the cluster again.

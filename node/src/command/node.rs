@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::{
     Failure,
-    admin::{check, default_folder, init, install, join, member, recover, status},
+    admin::{check, default_folder, init, install, join, member, recover, repair::Repair, status},
     backup::{self, Nodes, restore},
     node,
 };
@@ -124,6 +124,12 @@ pub enum NodeCommand {
         #[arg(default_value_os_t = default_folder())]
         folder: PathBuf,
     },
+    /// Changes addresses or creates an administrator in the files of this host, without a leader
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  blixard node repair admin demo/node-1.toml new-admin"
+    )]
+    Repair(Repair),
 }
 
 impl NodeCommand {
@@ -172,6 +178,7 @@ impl NodeCommand {
                 machines_only,
             } => restore::run(&archive, &file, machines_only).await,
             Self::ReplaceAuthority { folder } => crate::admin::authority::replace(&folder).await,
+            Self::Repair(repair) => repair.run(),
             Self::Recover { file, force } => recover::run(&file, force).await,
         }
     }

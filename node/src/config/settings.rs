@@ -321,21 +321,20 @@ impl NodeConfig {
         folder.unwrap_or(&self.node.data).to_owned()
     }
 
-    /// After a command of root, gives the data folder to the user who can read the key of the node.
-    pub(crate) fn own_data(&self) -> std::io::Result<()> {
+    /// Returns the file with the secret key of the node.
+    pub(crate) fn key_file(&self) -> Option<&Path> {
         let tls = self
             .runner
             .grpc
             .as_ref()
             .and_then(|it| Some(&it.tls.as_ref()?.key_file));
-        let key = self
-            .runner
-            .iroh
-            .secret_key_file
-            .as_ref()
-            .or(tls)
-            .filter(|it| it.exists());
-        key.map_or(Ok(()), |key| {
+        let key = self.runner.iroh.secret_key_file.as_ref().or(tls);
+        key.map(PathBuf::as_path).filter(|it| it.exists())
+    }
+
+    /// After a command of root, gives the data folder to the user who can read the key of the node.
+    pub(crate) fn own_data(&self) -> std::io::Result<()> {
+        self.key_file().map_or(Ok(()), |key| {
             crate::durable::own_like(&self.node.data.canonicalize()?, key)
         })
     }

@@ -49,6 +49,7 @@ pub trait Control {
     ) -> Result<Streaming<Placed>>;
 
     /// For nodes and the leader: reserves the name of a machine that the caller is about to create.
+    /// With a UUID, announces a machine that the caller is about to receive.
     #[rpc(idempotent, deadline = "30s")]
     async fn claim(&self, cx: &Context, #[tag(1)] machine: Placed) -> Result<()>;
 
@@ -61,7 +62,8 @@ pub trait Control {
     #[rpc(idempotent, deadline = "60s")]
     async fn give_up(&self, cx: &Context, node: u64, forget: Option<String>) -> Result<()>;
 
-    /// For removed nodes: confirms the removal of the caller.
+    /// For removed nodes: confirms the removal of the caller. A member that names its data folder in
+    /// the metadata `blixard-folder` learns whether the cluster has replaced that folder.
     #[rpc(idempotent, deadline = "2s")]
     async fn removal(&self, cx: &Context) -> Result<Removal>;
 
@@ -96,6 +98,37 @@ pub trait Control {
     /// replaces a certificate of a previous authority that is still trusted.
     #[rpc(idempotent, deadline = "5s", max_message = "1 MiB")]
     async fn credentials(&self, certificate: String, early: bool) -> Result<Credentials>;
+
+    /// Returns the nodes that are in maintenance, from the copy of this member.
+    #[rpc(idempotent, deadline = "5s")]
+    async fn drained(&self) -> Result<Vec<u64>> {
+        Err(not_implemented())
+    }
+
+    /// For the leader: keeps machines away from a node, or returns the node to service.
+    #[rpc(idempotent, deadline = "30s")]
+    async fn set_drained(&self, cx: &Context, node: u64, is_drained: bool) -> Result<()> {
+        let _ = (cx, node, is_drained);
+        Err(not_implemented())
+    }
+
+    /// Creates a stopped machine with the overlays of a backup on this member. Fails with
+    /// `ALREADY_EXISTS` if a machine of the cluster has the name.
+    async fn restore_machine(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<Placed> {
+        let _ = (cx, parts);
+        Err(not_implemented())
+    }
+
+    /// For nodes and the leader: admits an administrator that was created on the caller's host.
+    #[rpc(idempotent, deadline = "10s")]
+    async fn admit_admin(&self, cx: &Context, #[tag(1)] key: String) -> Result<()> {
+        let _ = (cx, key);
+        Err(not_implemented())
+    }
+}
+
+fn not_implemented() -> Status {
+    Status::unimplemented("the node needs an upgrade")
 }
 
 /// Transports that the cluster has chosen.
@@ -266,6 +299,12 @@ pub enum Fate {
 pub struct Removal {
     /// Whether the node was declared lost, and must stop its machines.
     pub is_lost: bool,
+    /// Whether the node and the folder that it has named still belong to the cluster.
+    pub is_member: bool,
+    /// Term of the last entry that the answering member has applied. Earlier releases send 0.
+    pub term: u64,
+    /// Index of that entry.
+    pub index: u64,
 }
 
 /// A part of an overlay.
@@ -279,6 +318,9 @@ pub struct DiskPart {
     pub file: String,
     /// The next bytes of the file.
     pub data: Bytes,
+    /// In the first part of `RestoreMachine`, which has no data: the machine in the backup, with its
+    /// new name and files.
+    pub saved: Option<Placed>,
 }
 
 /// Certificates of a client, in PEM format.
@@ -294,8 +336,17 @@ pub struct Credentials {
 
 /// Adds the roles of the methods. All others need an administrator.
 pub(crate) fn policy(policy: Policy) -> Policy {
-    let viewers = ["Leader", "Report", "Machines", "Credentials"].map(|it| (it, Role::Viewer));
-    let nodes = ["Probe", "Claim", "Publish", "Certify", "Removal"].map(|it| (it, Role::Node));
+    let viewers =
+        ["Leader", "Report", "Machines", "Credentials", "Drained"].map(|it| (it, Role::Viewer));
+    let nodes = [
+        "Probe",
+        "Claim",
+        "Publish",
+        "Certify",
+        "Removal",
+        "AdmitAdmin",
+    ]
+    .map(|it| (it, Role::Node));
     viewers
         .into_iter()
         .chain(nodes)

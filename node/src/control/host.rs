@@ -1,34 +1,32 @@
 //! [`ControlHost`]: the implementation of [`Control`] on a node.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use blixard_raft_transport::{Transport as RaftTransport, openraft::MemberInfo};
 use blixard_rpc::{Context, Result, Status, Streaming, runner::Transport};
 use blixard_services::{
     auth::{Role, redacted},
-    vm::{VmHost, VmState, Vms as _, qemu::Qemu},
+    vm::{VmHost, qemu::Qemu},
 };
 use openraft::BasicNode;
-use tokio::{fs, io::AsyncWriteExt as _, sync::Mutex};
+use tokio::sync::Mutex;
 
 use super::{
     api::{
-        Caller, Contact, Control, Credentials, DiskPart, Fate, Move, Placed, Plan, Removal, Report,
+        Caller, Contact, Control, Credentials, DiskPart, Move, Placed, Plan, Removal, Report,
         Traffic, Usage,
     },
-    membership, mover,
+    disks, hosts, membership, mover,
     plan::{self, SERVICES, service_named},
-    registry,
+    registry, repair,
     routing::Routing,
     shared::Shared,
 };
 use crate::{
-    Failure, certificates::Holder, cluster::gate::Gate, config::MemberSettings, durable,
+    Failure,
+    certificates::Holder,
+    cluster::{admission_store::AdmissionStore, gate::Gate},
+    config::MemberSettings,
     monitor::carried::Carried,
 };
 
@@ -39,6 +37,7 @@ pub(crate) struct ControlHost {
     pub(crate) routing: Arc<Routing>,
     pub(crate) carried: Carried,
     pub(crate) gate: Gate,
+    pub(crate) admissions: AdmissionStore,
     pub(crate) raft: RaftTransport,
     pub(crate) machines: Option<VmHost<Qemu>>,
     pub(crate) certificates: Holder,
@@ -135,61 +134,10 @@ impl ControlHost {
             .ok_or_else(|| Status::unavailable("this node knows no leader"))
     }
 
-    /// Returns the folder of a machine that has never run.
-    async fn unused(&self, data: &Path, name: &str) -> Result<PathBuf> {
-        let host = self
-            .machines
+    fn vm_host(&self) -> Result<&VmHost<Qemu>> {
+        self.machines
             .as_ref()
-            .ok_or_else(|| Status::not_found("this node runs no machines"))?;
-        let vm = host.get(name.to_owned()).await?.vm;
-        if vm.state != VmState::Created {
-            return Err(Status::failed_precondition(format!(
-                "{name} has run, and has disks of its own: delete it first"
-            )));
-        }
-        Ok(data.join("run").join(vm.uuid.replace('-', "")))
-    }
-
-    async fn receive_disks(
-        &self,
-        data: &Path,
-        drafts: &Path,
-        mut parts: Streaming<DiskPart>,
-    ) -> Result<String> {
-        let (mut machine, mut files) = (String::new(), BTreeSet::new());
-        while let Some(part) = parts.next().await.transpose()? {
-            let stem = part.file.strip_suffix(".qcow2");
-            if !stem.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '-'))
-            {
-                return Err(Status::invalid_argument(format!(
-                    "{:?} is no overlay",
-                    part.file
-                )));
-            }
-            self.unused(data, &part.machine).await?;
-            let mut file = fs::File::options()
-                .append(true)
-                .create(true)
-                .mode(0o600)
-                .open(drafts.join(&part.file))
-                .await?;
-            file.write_all(&part.data).await?;
-            file.flush().await?;
-            files.insert(part.file);
-            machine = part.machine;
-        }
-        for file in &files {
-            fs::File::open(drafts.join(file)).await?.sync_all().await?;
-        }
-        for file in &files {
-            let folder = self.unused(data, &machine).await?;
-            durable::create_folder(&folder)?;
-            durable::rename(&drafts.join(file), &folder.join(file))?;
-        }
-        if let Some(host) = self.machines.as_ref().filter(|_| !files.is_empty()) {
-            host.mark_restored(&machine).await?;
-        }
-        Ok(machine)
+            .ok_or_else(|| Status::not_found("this node runs no machines"))
     }
 }
 
@@ -257,7 +205,7 @@ impl Control for ControlHost {
 
     async fn machines(&self, cx: &Context, name: Option<String>) -> Result<Streaming<Placed>> {
         let is_operator = self.has_role(cx, Role::Operator);
-        let all = registry::machines(&self.shared, name.as_deref())
+        let all = registry::shown(&self.shared, name.as_deref())
             .await?
             .into_iter();
         Ok(Streaming::from_iter(all.map(move |it| {
@@ -304,29 +252,48 @@ impl Control for ControlHost {
 
     async fn removal(&self, cx: &Context) -> Result<Removal> {
         self.check_current()?;
-        let node = self
-            .gate
-            .removed_node(cx.peer())
-            .ok_or_else(|| Status::not_found("the caller was not removed"))?;
-        let machines = registry::of_node(&self.shared, node).await?;
-        // If another host has taken the id, it may have restored the machines.
-        let successor = self
-            .shared
-            .directory
-            .member(node)
-            .ok()
-            .map(|it| it.key.to_string());
-        let is_replaced = successor.is_some() && successor != self.gate.key_of(cx.peer());
-        Ok(Removal {
-            is_lost: is_replaced
-                || !machines.is_empty() && machines.iter().all(|it| it.fate != Fate::Kept),
-        })
+        repair::verdict(&self.shared, &self.gate, cx, self.member(cx).ok()).await
+    }
+
+    async fn drained(&self) -> Result<Vec<u64>> {
+        hosts::drained(&self.shared).await
+    }
+
+    async fn set_drained(&self, cx: &Context, node: u64, is_drained: bool) -> Result<()> {
+        hosts::set_drained(&self.shared, node, is_drained).await?;
+        let action = if is_drained { "begun" } else { "ended" };
+        self.audit(cx, &format!("has {action} the maintenance of node {node}"));
+        Ok(())
+    }
+
+    async fn admit_admin(&self, cx: &Context, key: String) -> Result<()> {
+        let (host, node) = (self.clone(), self.member(cx)?);
+        self.shared
+            .change(|_| async move { repair::admit(&host.admissions, &host.gate, node, key).await })
+            .await
+    }
+
+    async fn restore_machine(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<Placed> {
+        let (host, data) = (
+            self.vm_host()?.clone(),
+            Arc::clone(&self.data).lock_owned().await,
+        );
+        let shared = self.shared.clone();
+        // A cancelled call must not leave disks without a machine.
+        let restored =
+            tokio::spawn(async move { disks::restore_machine(&shared, &host, &data, parts).await });
+        let restored = restored
+            .await
+            .map_err(|error| Status::internal(error.to_string()))??;
+        self.audit(
+            cx,
+            &format!("has restored the machine {}", restored.vm.name),
+        );
+        Ok(restored)
     }
 
     async fn restore_disks(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<()> {
-        let data = self.data.lock().await;
-        let drafts = durable::Draft::create(data.join("disks.new"))?;
-        let machine = self.receive_disks(&data, &drafts.0, parts).await?;
+        let machine = disks::restore_disks(self.vm_host()?, &self.data.lock().await, parts).await?;
         self.audit(cx, &format!("has restored the disks of {machine}"));
         Ok(())
     }
@@ -363,6 +330,9 @@ impl Control for ControlHost {
         key: Option<String>,
         alone: bool,
     ) -> Result<()> {
+        if key.is_some() {
+            repair::check_authority(&self.shared, &self.certificates, &authority, alone).await?;
+        }
         self.certificates
             .trust(&authority, key.as_deref(), alone)
             .map_err(refused)?;

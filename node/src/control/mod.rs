@@ -2,12 +2,16 @@
 //! and the places of the machines. [`Control`] is their service.
 
 mod api;
+mod disks;
+mod history;
 mod host;
+mod hosts;
 mod membership;
 mod mover;
 mod plan;
 mod publisher;
 mod registry;
+mod repair;
 mod routing;
 mod shared;
 mod verdict;
@@ -18,10 +22,13 @@ pub use api::{
 };
 pub(crate) use api::{ControlServer, NAME, needs_upgrade, policy};
 pub(crate) use host::ControlHost;
-pub(crate) use membership::watch_removal;
 pub(crate) use mover::drive;
 pub(crate) use plan::{SERVICES, service_named};
 pub(crate) use publisher::Publisher;
 pub(crate) use registry::others;
+pub(crate) use repair::{
+    OwnFolder, admit_admins, check_departure, check_empty, find_moved_members, repaired_name,
+    watch_removal,
+};
 pub(crate) use routing::Routing;
 pub(crate) use shared::Shared;

@@ -43,6 +43,7 @@ pub(super) async fn begin(
             "a move goes to iroh or grpc, and observes a step for at most 1h",
         ));
     }
+    let wanted = moving.services.clone();
     moving
         .services
         .retain(|it| plan.moved.get(it) != Some(&moving.to));
@@ -54,16 +55,24 @@ pub(super) async fn begin(
                 it.to
             )));
         }
-        None if moving.services.is_empty() => return Ok(Plan::default()),
         None => {}
     }
     let reports = reports(shared, own).await;
+    let other = plan::transport(&moving.to).other().name();
+    let is_closed = |report: &Report, service| {
+        report
+            .services
+            .get(service)
+            .is_some_and(|it| it.carried_by == other)
+    };
     let problems = reports.iter().filter_map(|(id, report)| {
         Some(match report {
-            Ok(report) if report.is_pinned => {
-                format!("node {id} has `transport.pinned` in its file: remove it")
-            }
+            Ok(report) if report.is_pinned && wanted.iter().any(|it| is_closed(report, it)) => format!(
+                "node {id} has `transport.pinned`, and its file closes {}: move the cluster to {other}, \
+                 and only then remove that setting", moving.to
+            ),
             Ok(_) => return None,
+            Err(_) if moving.services.is_empty() => return None,
             Err(status) if needs_upgrade(status) => format!("node {id} needs an upgrade"),
             Err(status) => format!(
                 "node {id} does not answer: start or remove it ({})",
@@ -93,6 +102,10 @@ pub(super) async fn begin(
     if let Some(why) = unreachable.or_else(|| verdict::cut_off(&moving, &answered(reports))) {
         return Err(refused(why));
     }
+    // The checks also run for a complete move, because its transport may have failed since.
+    if moving.services.is_empty() {
+        return Ok(Plan::default());
+    }
     plan.log = vec![format!(
         "all {} members reach each other over {}",
         probes.len(),
@@ -109,7 +122,7 @@ pub(super) async fn begin(
 pub(super) async fn check_files(shared: &Shared, own: OwnReport<'_>) -> Result<()> {
     for (id, report) in reports(shared, own).await {
         let why = match report {
-            Ok(report) if report.overridden.is_empty() => continue,
+            Ok(report) if report.is_pinned || report.overridden.is_empty() => continue,
             Err(status) if needs_upgrade(&status) => continue,
             Ok(report) => format!(
                 "the file of node {id} names another transport for {}: change and reload it, or move back first",

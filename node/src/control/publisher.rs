@@ -1,18 +1,20 @@
 //! [`Publisher`]: keeps the registry in line with the machines of this node.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use blixard_rpc::{Code, Context, Result, Status};
-use blixard_services::vm::{Change, DesiredState, Hardware, Vm, VmHost, Vms, qemu::Qemu};
+use blixard_services::vm::{Change, Hardware, MigrationPhase, Vm, VmHost, Vms, qemu::Qemu};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     api::{Control as _, Fate, Placed, needs_upgrade},
-    registry,
+    history::{History, is_later},
+    hosts::Host,
+    registry::{self, should_run},
     shared::Shared,
 };
 use crate::monitor::inventory::all_machines;
@@ -23,23 +25,36 @@ pub(crate) struct Publisher {
     shared: Shared,
     /// Names of the machines that are being created, with the ends of their claims.
     claims: Arc<Mutex<BTreeMap<String, Instant>>>,
+    /// Whether the node has started with a copy of its data folder, which may be old.
+    was_in_doubt: bool,
 }
 
 impl Publisher {
     pub(crate) fn new(shared: Shared) -> Self {
         Self {
+            was_in_doubt: shared.replica.is_in_doubt(),
             shared,
             claims: Arc::default(),
         }
     }
 
     /// Reserves the name of a new machine in the cluster.
-    pub(crate) async fn claim(self, mut vm: Vm) -> Result<()> {
+    pub(crate) async fn claim(self, vm: Vm) -> Result<()> {
+        self.announce(Vm {
+            uuid: String::new(),
+            ..vm
+        })
+        .await
+    }
+
+    /// Asks the leader whether this node may have a further machine.
+    pub(crate) async fn announce(self, vm: Vm) -> Result<()> {
         if !self.shared.is_formed() {
             return Ok(());
         }
-        // A claim has no UUID.
-        vm.uuid.clear();
+        if let Some(reason) = self.shared.replica.blocked() {
+            return Err(Status::resource_exhausted(reason));
+        }
         let (began, cx) = (Instant::now(), Context::background());
         let machine = self.placed(vm, Hardware::default());
         let attempt = || async {
@@ -68,6 +83,8 @@ impl Publisher {
                 _ => return Ok(()),
             };
             let patience = match status.code() {
+                // A leader of the third release takes a machine that moves for a new one.
+                Code::AlreadyExists if !machine.vm.uuid.is_empty() => return Ok(()),
                 // The holder may have deleted its machine a moment ago.
                 Code::AlreadyExists => RETRY,
                 Code::Unavailable | Code::DeadlineExceeded => 5 * self.shared.replica.patience(),
@@ -82,9 +99,11 @@ impl Publisher {
 
     /// Publishes all changes until the node stops.
     pub(crate) async fn run(self, host: VmHost<Qemu>) {
+        let (own, version) = all_machines(&host).await.unwrap_or_default();
+        let mut history = History::new(&own, version, self.was_in_doubt);
         loop {
             let began = Instant::now();
-            let pause = match self.publish(&host).await {
+            let pause = match self.publish(&host, &mut history).await {
                 Ok(Some(version)) => {
                     let changed = async { host.watch(Some(version)).await.ok()?.next().await };
                     // The copy of this member may have been behind.
@@ -104,31 +123,43 @@ impl Publisher {
     }
 
     /// Sends the differences to the leader. Returns the version of the machines if there were none.
-    async fn publish(&self, host: &VmHost<Qemu>) -> Result<Option<u64>> {
+    async fn publish(&self, host: &VmHost<Qemu>, history: &mut History) -> Result<Option<u64>> {
         let (shared, leader, began) = (&self.shared, self.leader()?, Instant::now());
-        let known = registry::of_node(shared, shared.id).await?;
-        let (known, lost): (Vec<_>, Vec<_>) =
-            known.into_iter().partition(|it| it.fate == Fate::Kept);
-        let lost: BTreeSet<_> = lost.into_iter().map(|it| it.vm.uuid).collect();
-        let mut known: BTreeMap<_, _> = known
-            .into_iter()
-            .map(|it| (it.vm.name.clone(), it))
-            .collect();
-        let (own, version) = all_machines(host).await?;
-        let (mut changed, mut removed) = (Vec::new(), Vec::new());
-        for vm in own {
-            self.claims().remove(&vm.name);
-            let before = known.remove(&vm.name);
-            if before.is_none() && lost.contains(&vm.uuid) {
-                stop_copy(host, &vm).await?;
+        let store = shared.replica.store_id();
+        if shared.replica.is_in_doubt() || shared.is_superseded(shared.id, &store) {
+            return Err(Status::unavailable("this node has not caught up"));
+        }
+        let (mut known, mut others) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        for it in registry::machines(shared, None).await? {
+            if it.node == shared.id && it.fate == Fate::Kept {
+                known.insert(it.vm.name.clone(), it);
+            } else {
+                others.entry(it.vm.name.clone()).or_default().push(it);
             }
+        }
+        let (own, version) = all_machines(host).await?;
+        history.note(&own);
+        let (mut changed, mut removed) = (Vec::new(), Vec::new());
+        for vm in &own {
+            // The loss of a newer machine with this name is published first.
+            if known
+                .get(&vm.name)
+                .is_some_and(|it| !history.explains(&it.vm))
+            {
+                continue;
+            }
+            let before = known.remove(&vm.name).filter(|it| it.vm.uuid == vm.uuid);
+            let namesakes = others.remove(&vm.name).unwrap_or_default();
+            self.settle(host, history, vm, before.is_some(), &namesakes)
+                .await?;
             let hardware = host.get_hardware(vm.name.clone()).await?.hardware;
-            changed
-                .extend(Some(self.placed(vm, hardware)).filter(|it| before.as_ref() != Some(it)));
+            changed.extend(
+                Some(self.placed(vm.clone(), hardware)).filter(|it| before.as_ref() != Some(it)),
+            );
         }
         self.claims().retain(|_, until| *until > began);
         for (name, gone) in known {
-            if gone.store != shared.replica.store_id() {
+            if gone.store != store || !history.explains(&gone.vm) {
                 changed.push(Placed {
                     fate: Fate::Lost,
                     ..gone
@@ -138,6 +169,7 @@ impl Publisher {
             }
         }
         if changed.is_empty() && removed.is_empty() {
+            history.trim(&own);
             return Ok(Some(version));
         }
         while !changed.is_empty() || !removed.is_empty() {
@@ -157,6 +189,48 @@ impl Publisher {
         Ok(None)
     }
 
+    /// Switches off a copy that was lost or has a successor, and ends a migration to a lost node.
+    async fn settle(
+        &self,
+        host: &VmHost<Qemu>,
+        history: &mut History,
+        vm: &Vm,
+        is_registered: bool,
+        namesakes: &[Placed],
+    ) -> Result<()> {
+        let outdates = |it: &Placed| {
+            (it.node, &it.vm.uuid) == (self.shared.id, &vm.uuid) || history.is_succeeded(vm, &it.vm)
+        };
+        if is_registered || !namesakes.iter().any(outdates) {
+            self.claims().remove(&vm.name);
+        } else if !self.claims().contains_key(&vm.name) {
+            history.condemned.insert(vm.uuid.clone());
+        }
+        let offer = vm
+            .migration
+            .as_ref()
+            .filter(|it| it.phase == MigrationPhase::Offered);
+        if let Some(target) = offer.and_then(|it| it.node.parse().ok())
+            && !self.shared.directory.has_id(target)
+            && Host::of(&self.shared, target)?.is_lost
+        {
+            if namesakes
+                .iter()
+                .any(|it| is_later(&it.vm, &vm.uuid, vm.version))
+            {
+                history.condemned.insert(vm.uuid.clone());
+            }
+            host.cancel_migration(vm.name.clone(), true, Change::default())
+                .await?;
+        }
+        // A machine cannot be stopped before its migration has ended, so this may take several rounds.
+        if history.condemned.contains(&vm.uuid) {
+            stop_copy(host, vm).await?;
+            history.condemned.remove(&vm.uuid);
+        }
+        Ok(())
+    }
+
     fn placed(&self, vm: Vm, hardware: Hardware) -> Placed {
         Placed {
             node: self.shared.id,
@@ -170,7 +244,7 @@ impl Publisher {
     fn leader(&self) -> Result<u64> {
         self.shared.leader().ok_or_else(|| {
             Status::unavailable(
-                "no leader can confirm that the name is free: start a majority of the members",
+                "no leader can confirm that this node may have the machine: start a majority of the members",
             )
         })
     }
@@ -178,10 +252,6 @@ impl Publisher {
     fn claims(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-pub(super) const fn should_run(vm: &Vm) -> bool {
-    matches!(vm.desired, DesiredState::Running | DesiredState::Paused)
 }
 
 /// Switches off a machine that may run on another node. Its disks stay.
@@ -196,7 +266,7 @@ pub(super) async fn stop_copy(host: &VmHost<Qemu>, vm: &Vm) -> Result<()> {
         tracing::warn!(
             kind = "machine",
             name = vm.name,
-            "the machine is stopped, because this node was declared lost"
+            "the machine is stopped, because this node was declared lost or has an outdated copy"
         );
     }
     Ok(())

@@ -88,7 +88,7 @@ impl Routing {
                 "`blixard transport move` overrides the configuration file for these services"
             );
         }
-        self.steer(&next.plan);
+        self.steer(&next);
         *state = next;
         Ok(())
     }
@@ -113,15 +113,20 @@ impl Routing {
         state.plan = plan;
         let (strategy, mode) = self.choose(&state);
         self.served.set(strategy);
-        self.steer(&state.plan);
+        self.steer(&state);
         self.raft.set_mode(mode)
     }
 
     /// Calls other members as this node serves. Forwarded writes cannot be repeated, so they stay off a
     /// transport that is closed or on trial.
-    fn steer(&self, plan: &Plan) {
+    fn steer(&self, state: &State) {
         let mut strategy = self.served.current().as_ref().clone();
-        if let Some(moving) = plan.moving.as_ref().filter(|it| !it.is_closing()) {
+        if let Some(moving) = state
+            .plan
+            .moving
+            .as_ref()
+            .filter(|it| !it.is_closing() && !state.is_pinned)
+        {
             let proven = plan::settled(RAFT, plan::transport(&moving.to).other());
             for (_, full) in self
                 .own()

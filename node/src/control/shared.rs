@@ -2,7 +2,7 @@
 //!
 //! A value is protobuf in hexadecimal digits. Earlier releases replicate it like any other text.
 
-use std::{ops::Bound, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use blixard_rpc::{Message, Result, Status, call::Codec};
 use bytes::BytesMut;
@@ -11,6 +11,7 @@ use tokio::{sync::Mutex, task::spawn_blocking};
 use super::api::ControlClient;
 use crate::{
     cluster::{admission_store::failed, directory::Directory},
+    config::MemberSettings,
     replica::{RESERVED, Replica, api::Node as _},
 };
 
@@ -33,8 +34,32 @@ impl Shared {
         }
     }
 
+    /// Returns the leader, unless a full disk keeps the copy of this member behind.
     pub(super) fn leader(&self) -> Option<u64> {
-        self.replica.cluster().leader()
+        let leader = self.replica.cluster().leader();
+        leader.filter(|_| self.replica.leader_while_blocked().is_none())
+    }
+
+    /// Returns the other members.
+    pub(super) fn others(&self) -> impl Iterator<Item = MemberSettings> + use<> {
+        let id = self.id;
+        self.directory
+            .members()
+            .into_iter()
+            .filter(move |it| it.id != id)
+    }
+
+    /// Returns the recorded data folders of the members.
+    pub(super) fn stores(&self) -> BTreeMap<u64, String> {
+        let members = self.replica.membership().members().into_iter();
+        members
+            .filter_map(|(id, it)| Some((id, it.info.store()?.to_string())))
+            .collect()
+    }
+
+    /// Returns whether the cluster has recorded another data folder for a member.
+    pub(super) fn is_superseded(&self, id: u64, store: &str) -> bool {
+        self.stores().get(&id).is_some_and(|it| it != store)
     }
 
     /// Returns whether this node has data of a cluster.
@@ -45,27 +70,6 @@ impl Shared {
     /// Returns the service of another member.
     pub(super) fn client(&self, id: u64) -> Result<ControlClient> {
         self.directory.channel(id).map(ControlClient::new)
-    }
-
-    /// Returns the values whose keys begin with `prefix`, from the copy of this member.
-    pub(super) async fn scan<T: Message>(&self, prefix: &str) -> Result<Vec<T>> {
-        let (view, prefix) = (
-            self.replica.local_view()?,
-            format!("{RESERVED}{prefix}").into_bytes(),
-        );
-        let read = spawn_blocking(move || {
-            let (mut from, mut values) = (Bound::Included(prefix.clone()), Vec::new());
-            // One pair at a time, because the next value may be a large one of a client.
-            while let Some((key, value)) = view.scan(from.as_ref().map(Vec::as_slice), 1)?.pop()
-                && key.starts_with(&prefix)
-            {
-                values.push(decode(&value)?);
-                from = Bound::Excluded(key);
-            }
-            Ok(values)
-        });
-        read.await
-            .map_err(|error| Status::internal(error.to_string()))?
     }
 
     /// Returns one value from the copy of this member.
@@ -116,6 +120,27 @@ impl Shared {
             .map(drop)
             .map_err(failed)
     }
+}
+
+/// Returns the values whose keys begin with `prefix`, from the copy of this member.
+pub(super) async fn scan<T: Message>(replica: &Replica, prefix: &str) -> Result<Vec<T>> {
+    let (view, prefix) = (
+        replica.local_view()?,
+        format!("{RESERVED}{prefix}").into_bytes(),
+    );
+    let read = spawn_blocking(move || {
+        let (mut from, mut values) = (Bound::Included(prefix.clone()), Vec::new());
+        // One pair at a time, because the next value may be a large one of a client.
+        while let Some((key, value)) = view.scan(from.as_ref().map(Vec::as_slice), 1)?.pop()
+            && key.starts_with(&prefix)
+        {
+            values.push(decode(&value)?);
+            from = Bound::Excluded(key);
+        }
+        Ok(values)
+    });
+    read.await
+        .map_err(|error| Status::internal(error.to_string()))?
 }
 
 fn decode<T: Message>(value: &[u8]) -> Result<T> {

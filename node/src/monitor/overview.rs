@@ -27,6 +27,8 @@ pub(crate) const ASSETS: [(&str, &str, &str); 3] = [
 pub(crate) struct Others {
     /// Members that answer. `None` if they were not asked.
     pub(crate) answering: Option<Vec<u64>>,
+    /// Members in maintenance.
+    pub(crate) drained: Vec<u64>,
     /// Machines as a viewer sees them, with their nodes.
     pub(crate) machines: Vec<(u64, Vm)>,
 }
@@ -81,12 +83,12 @@ pub(crate) async fn overview(sources: &Sources, events: &Events, others: Others)
     json!({
         "title": format!("Node {} of {}: {}", config.id, config.cluster, serving(health.state)),
         "version": VERSION,
-        "tables": { "components": components, "members": members(sources, others.answering.as_deref()), "machines": machines, "images": images },
+        "tables": { "components": components, "members": members(sources, others.answering.as_deref(), &others.drained), "machines": machines, "images": images },
         "events": events.recent(),
     })
 }
 
-fn members(sources: &Sources, answering: Option<&[u64]>) -> Value {
+fn members(sources: &Sources, answering: Option<&[u64]>, drained: &[u64]) -> Value {
     let (cluster, peers) = (
         sources.cluster.cluster().unwrap_or_default(),
         sources.transport.status(),
@@ -108,6 +110,11 @@ fn members(sources: &Sources, answering: Option<&[u64]>) -> Value {
                 None => (false, "not checked"),
             },
         };
+        let maintenance = if drained.contains(&member.id) {
+            ", in maintenance"
+        } else {
+            ""
+        };
         let route = peers
             .iter()
             .find(|it| it.id == member.id)
@@ -116,7 +123,7 @@ fn members(sources: &Sources, answering: Option<&[u64]>) -> Value {
             is_problem,
             &[
                 &member.id.to_string(),
-                role,
+                &format!("{role}{maintenance}"),
                 contact,
                 route.map_or("", |it| it.name()),
                 &member.address,

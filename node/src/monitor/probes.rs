@@ -13,13 +13,13 @@ use blixard_services::{
 };
 
 use super::distance::Distances;
-use crate::{config::NodeConfig, replica::Members};
+use crate::config::NodeConfig;
 
 /// Adds the components of the node and starts their probes.
 pub(crate) fn start(
     config: &NodeConfig,
     components: &Components,
-    cluster: &Members,
+    raft: impl Fn() -> Condition + Send + Sync + 'static,
     (transport, distances): (&Transport, Distances),
     endpoint: Option<&Endpoint>,
     machines: Option<&VmHost<Qemu>>,
@@ -41,8 +41,7 @@ pub(crate) fn start(
                 .watched(probe, LOOK),
         );
     }
-    let cluster = cluster.clone();
-    let raft = move || std::future::ready(cluster.condition());
+    let raft = move || std::future::ready(raft());
     watched.push(
         components
             .add("raft", Weight::Useful)

@@ -12,7 +12,7 @@ use std::{
 };
 
 use blixard_raft_transport::{
-    Inbound, Transport, TransportConfig,
+    Class, Inbound, Transport, TransportConfig,
     openraft::{
         Clients, Cluster, Folder, LogStore, MAX_COMMAND_BYTES, MemberInfo, Membership, OpenRaft,
         StateExport, StateReader, StateStore, StoreOptions, Types, View, compact, open,
@@ -21,7 +21,7 @@ use blixard_raft_transport::{
 use blixard_rpc::{Result, Status, runner::Mode};
 use blixard_services::raft::RaftServer;
 use openraft::{
-    BasicNode, Config, Raft, ReadPolicy, SnapshotPolicy,
+    BasicNode, Config, ReadPolicy, SnapshotPolicy,
     async_runtime::watch::WatchReceiver,
     errors::{ClientWriteError, RaftError},
 };
@@ -33,11 +33,10 @@ use tokio::{
 
 use super::{
     api::{ClassStatus, Found, KvError, Node, NodeStatus, PeerStatus},
+    leading::{Engine, lead},
     machine::{Command, Kv},
 };
 use crate::Failure;
-
-type Engine = Raft<Types<Kv>, StateStore<Kv>>;
 
 /// Information that a member has about the cluster.
 pub type Members = Cluster<Types<Kv>, StateStore<Kv>>;
@@ -59,7 +58,7 @@ pub struct Replica {
     addresses: BTreeMap<u64, String>,
     /// Each read and write holds a permit while it uses the engine. [`retire`](Self::retire) takes all permits.
     calls: Semaphore,
-    is_removed: AtomicBool,
+    is_removed: Arc<AtomicBool>,
     /// Ends when the replica is dropped.
     _maintenance: JoinSet<()>,
 }
@@ -90,7 +89,7 @@ impl Replica {
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
             cluster_name: cluster.clone(),
-            // The engine also takes this interval as the time limit for an answer. `beat` sends more heartbeats.
+            // The engine also takes this interval as the time limit for an answer. `lead` sends more heartbeats.
             heartbeat_interval: milliseconds(*election_timeout * 9 / 10),
             // A leader without a majority stops its heartbeats, which would keep the others from electing a new one.
             quorum_loss_probe_interval: Some(milliseconds(*election_timeout * 10)),
@@ -123,7 +122,13 @@ impl Replica {
         let membership = Membership::new(raft.clone(), transport.clone()).folder(&folder);
         let mut maintenance = JoinSet::new();
         maintenance.spawn(membership.clone().maintain());
-        maintenance.spawn(beat(raft.clone(), *election_timeout / 3));
+        let is_removed = Arc::<AtomicBool>::default();
+        maintenance.spawn(lead(
+            raft.clone(),
+            log.clone(),
+            Arc::clone(&is_removed),
+            *election_timeout,
+        ));
         maintenance.spawn(compact(raft.clone(), log.clone()));
         Ok(Self {
             raft,
@@ -135,7 +140,7 @@ impl Replica {
             membership,
             addresses,
             calls: Semaphore::new(ALL_CALLS as usize),
-            is_removed: AtomicBool::new(false),
+            is_removed,
             _maintenance: maintenance,
         })
     }
@@ -171,8 +176,7 @@ impl Replica {
     /// Returns `UNAVAILABLE` if this member is not the leader, or if the engine has stopped.
     pub async fn back_up(&self) -> Result<StateExport> {
         // Afterwards, the state machine has applied all acknowledged writes.
-        let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
-        read.map_err(|error| {
+        self.confirm().await.map_err(|error| {
             Status::unavailable(format!("this member cannot create a backup now: {error}"))
         })?;
         let reader = self.reader.clone();
@@ -210,15 +214,85 @@ impl Replica {
         self.folder.id().to_string()
     }
 
+    /// Returns whether another member has asked for another data folder of this member.
+    pub(crate) fn is_unexpected(&self) -> bool {
+        self.folder.is_unexpected()
+    }
+
+    /// Returns whether a leader has told this process of a committed entry.
+    pub(crate) fn has_followed(&self) -> bool {
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .cluster_committed
+            .is_some()
+    }
+
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.folder.is_in_doubt()
+    }
+
+    /// Returns the term and the index of the last applied entry.
+    pub(crate) fn position(&self) -> (u64, u64) {
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        applied.map_or((0, 0), |it| (it.leader_id.term, it.index))
+    }
+
+    /// Returns the reason if the engine waits for space on its disk.
+    pub(crate) fn blocked(&self) -> Option<String> {
+        self.log.blocked()
+    }
+
+    /// Returns the member to which this one forwards calls.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.leader_while_blocked()
+            .or_else(|| self.cluster().leader())
+    }
+
+    /// Returns the member whose heartbeats arrive while the engine waits for space. The engine itself
+    /// cannot record a new leader then.
+    pub(crate) fn leader_while_blocked(&self) -> Option<u64> {
+        self.blocked()?;
+        let heard = self.transport.members().into_iter().filter_map(|it| {
+            let at = self
+                .transport
+                .peer(it.id())?
+                .received_at(Class::Heartbeat)?;
+            Some((at.elapsed(), it.id()))
+        });
+        heard
+            .min()
+            .filter(|it| it.0 < self.patience())
+            .map(|it| it.1)
+    }
+
+    /// Waits for the engine, unless it is blocked and another member leads. Returns that member then.
+    async fn unless_succeeded<T>(&self, work: impl Future<Output = T>) -> Result<T, u64> {
+        let successor = async {
+            loop {
+                sleep(self.patience() / 4).await;
+                if let Some(id) = self.leader_while_blocked() {
+                    return id;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            id = successor => Err(id),
+        }
+    }
+
     /// Returns the time in which a running member accepts a connection and answers.
     pub(crate) fn patience(&self) -> Duration {
         (2 * self.transport.config().election_timeout).max(Duration::from_secs(2))
     }
 
-    /// Stops or resumes the elections of a node that the cluster has removed.
+    /// Stops or resumes the elections and the heartbeats of a node that the cluster has removed.
     pub(crate) fn set_removed(&self, is_removed: bool) {
         self.is_removed.store(is_removed, Ordering::Relaxed);
         self.raft.runtime_config().elect(!is_removed);
+        self.raft.runtime_config().heartbeat(!is_removed);
     }
 
     pub(crate) fn is_removed(&self) -> bool {
@@ -257,9 +331,9 @@ impl Replica {
         id: u64,
         call: impl Future<Output = T>,
     ) -> Result<T> {
-        let (cluster, pause) = (self.cluster(), self.transport.config().election_timeout);
+        let pause = self.transport.config().election_timeout;
         let replaced = async {
-            while cluster.leader() == Some(id) {
+            while self.leader() == Some(id) {
                 sleep(pause / 4).await;
             }
             // The call itself may have transferred the leadership.
@@ -274,6 +348,10 @@ impl Replica {
     }
 
     fn begin_call(&self) -> Result<SemaphorePermit<'_>, KvError> {
+        // Removed nodes can have a majority of their own after a recovery.
+        if self.is_removed() {
+            return Err(KvError::NotLeader { leader: None });
+        }
         self.calls.try_acquire().map_err(|_| {
             let leader = self.raft.metrics().borrow_watched().current_leader;
             KvError::NotLeader {
@@ -288,7 +366,10 @@ impl Replica {
             return Err(KvError::Other(Status::resource_exhausted(reason)));
         }
         let _call = self.begin_call()?;
-        match self.raft.client_write(command).await {
+        let written = self.unless_succeeded(self.raft.client_write(command)).await;
+        match written.map_err(|id| KvError::Unclear {
+            reason: format!("the disk of the leader is full, and member {id} leads now"),
+        })? {
             Ok(done) => Ok((done.log_id.index, done.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
                 Err(KvError::NotLeader {
@@ -304,9 +385,9 @@ impl Replica {
     async fn confirm(&self) -> Result<(), KvError> {
         let _call = self.begin_call()?;
         // A majority confirms that this node is still the leader, so its local copy is up to date.
-        self.raft
-            .ensure_linearizable(ReadPolicy::ReadIndex)
+        self.unless_succeeded(self.raft.ensure_linearizable(ReadPolicy::ReadIndex))
             .await
+            .map_err(|id| KvError::NotLeader { leader: Some(id) })?
             .map_err(|error| KvError::NotLeader {
                 leader: error.forward_to_leader().and_then(|to| to.leader_id),
             })?;
@@ -449,17 +530,6 @@ impl Node for Replica {
             .find(|it| it.name() == mode || *it == Mode::Dual && mode == "both")
             .ok_or_else(|| Status::invalid_argument(format!("{mode:?} is no mode")))?;
         self.transport.set_mode(mode).map_err(KvError::Other)
-    }
-}
-
-/// Makes a leader send heartbeats at this interval, until the engine stops.
-async fn beat(raft: Engine, interval: Duration) {
-    loop {
-        sleep(interval).await;
-        let leads = raft.metrics().borrow_watched().state.is_leader();
-        if leads && raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
     }
 }
 

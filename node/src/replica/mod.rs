@@ -2,6 +2,7 @@
 
 pub mod api;
 mod engine;
+mod leading;
 mod machine;
 
 pub use engine::{ClusterMembership, Members, Replica};

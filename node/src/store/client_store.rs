@@ -6,6 +6,7 @@ use blixard_rpc::Status;
 
 use crate::{
     cluster::admission_store::check_configured,
+    control::check_empty,
     replica::{
         Replica,
         api::{Found, KvError, Node, NodeStatus},
@@ -53,6 +54,9 @@ impl Node for ClientStore {
         let known = self.0.membership().members();
         for id in members.iter().filter(|id| !known.contains_key(id)) {
             check_configured(&self.0, *id).await?;
+        }
+        for id in known.keys().filter(|id| !members.contains(id)) {
+            check_empty(&self.0, *id).await?;
         }
         self.0.voters(members).await
     }

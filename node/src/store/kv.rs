@@ -158,6 +158,9 @@ impl Kv for KvHost {
         {
             check(key)?;
         }
+        if let leader @ Some(_) = self.replica.leader_while_blocked() {
+            return Err(KvError::NotLeader { leader });
+        }
         let mut outcome = Outcome::default();
         match operation {
             Operation::Get { key } => outcome.value = self.replica.get(key).await?.value,

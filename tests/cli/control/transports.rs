@@ -59,7 +59,10 @@ async fn a_cluster_moves_under_load_and_stays_after_restarts() {
         ))
         .await;
     cluster.until(&format!("blixard {stock}")).await;
-    cluster.says(back, 1, "node 1 has `transport.pinned`").await;
+    cluster
+        .says(forth, 1, "node 1 has `transport.pinned`")
+        .await;
+    cluster.moves(back).await;
 }
 
 #[tokio::test]
@@ -127,7 +130,7 @@ async fn a_cluster_starts_on_iroh_alone() {
 
 impl Cluster {
     /// Completes a move. On a busy machine, the cluster can rightly go back because of the latency.
-    async fn moves(&self, command: &str) {
+    pub(super) async fn moves(&self, command: &str) {
         for _ in 0..5 {
             match self
                 .run(&format!("blixard {command} --observe 100ms"))

@@ -155,7 +155,8 @@ fn node(id: Option<u64>, replace: bool) -> NewToken {
 }
 
 impl Cluster {
-    /// Returns the content of all files outside of the data folders.
+    /// Returns the content of all files outside of the data folders, except for the ids of those
+    /// folders, which the nodes note on their own.
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = BTreeMap::new();
         let mut open = vec![self.folder.path().to_owned()];
@@ -167,6 +168,13 @@ impl Cluster {
                 open.extend(entries.map(|entry| entry.unwrap().path()));
             }
         }
+        files.retain(|path, _| {
+            !path
+                .file_name()
+                .unwrap()
+                .to_string_lossy()
+                .starts_with("secret.")
+        });
         files
     }
 }

@@ -58,6 +58,7 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
             cluster.has_everything(&processes).await;
             if direction == "upgraded" {
                 cluster.check_control(has_control || id == 3).await;
+                cluster.check_maintenance(id == 3).await;
             }
             println!(
                 "node {id} was {direction}, {} writes",
@@ -109,6 +110,29 @@ impl Cluster {
             }
         })
         .await;
+    }
+
+    /// Checks that maintenance is refused until all nodes know it. Node 1 then stays drained, so that
+    /// the released nodes open that record too.
+    async fn check_maintenance(&self, is_on_all_nodes: bool) {
+        let answer = patiently(async {
+            loop {
+                let leader = elected(&self.client, None).await.unwrap();
+                let control = ControlClient::new(self.admin.channels[&leader].clone());
+                match control.set_drained(&Context::background(), 1, true).await {
+                    Err(status) if status.code() == Code::Unavailable => {}
+                    answer => return answer.map_err(|it| it.code()),
+                }
+            }
+        });
+        assert_eq!(
+            answer.await,
+            if is_on_all_nodes {
+                Ok(())
+            } else {
+                Err(Code::Unimplemented)
+            }
+        );
     }
 
     /// Shares an image on the first node, and fetches it on the second.

@@ -9,7 +9,7 @@ use super::{
     console,
     create::Create,
     edit::Edit,
-    lost::{self, Recreate},
+    lost::{self, Recreate, Restore},
     machine::{Goal, Name},
     snapshot::Snapshot,
     view,
@@ -21,6 +21,7 @@ pub(crate) enum Vm {
     Create(Box<Create>),
     Edit(Box<Edit>),
     Recreate(Recreate),
+    Restore(Restore),
     /// Start a machine, and wait until it runs
     #[command(after_help = "Examples:\n  blixard vm start web")]
     Start(Name),
@@ -104,6 +105,7 @@ impl Vm {
             Self::Create(command) => command.run(nodes).await,
             Self::Edit(command) => command.run(nodes).await,
             Self::Recreate(command) => command.run(nodes).await,
+            Self::Restore(command) => command.run(nodes).await,
             Self::Start(name) => name.find(nodes).await?.start().await,
             Self::Stop(stop) => {
                 let it = stop.name.find(nodes).await?;

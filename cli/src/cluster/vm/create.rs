@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use blixard_node::control::Fate;
 use blixard_rpc::Status;
 use blixard_services::{
     image::{ImageFormat, ImageState},
@@ -11,6 +12,7 @@ use blixard_services::{
     },
 };
 use clap::{Args, ValueEnum};
+use serde_json::json;
 
 use super::machine::{Machine, Name};
 use crate::{
@@ -24,7 +26,7 @@ use crate::{
 
 /// Create a machine
 ///
-/// Files are in the folder `vm.images` of the node. Without --node, the command chooses the node with the most free memory that has the image.
+/// Files are in the folder `vm.images` of the node. Without --node, the command chooses the healthy node in service with the most free memory that has the image.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  blixard vm create web --image debian --memory 2G --port 2222:22 --start\n  blixard vm create tiny --kernel nano.elf"
@@ -84,6 +86,7 @@ impl From<NetworkKind> for Network {
 impl Create {
     pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
         let (node, base) = self.place(nodes).await?;
+        let known = self.name.known(&nodes.all()).await;
         let spec = VmSpec {
             cpus: self.cpus,
             memory_bytes: self.memory,
@@ -100,6 +103,13 @@ impl Create {
             .create(self.name.name, spec, Change::default())
             .await;
         let created = created.map_err(|it| of_node(node, it))?;
+        if created.changed && known.iter().any(|it| it.fate == Fate::Lost) {
+            let warning = "the new machine replaces a lost one; `blixard vm restore` reads its data from a backup";
+            nodes.output.aside(
+                &json!({ "warning": warning }),
+                [format!("warning: {warning}")],
+            );
+        }
         let mut machine = Machine::new(nodes, node, created.vm);
         // A new machine is isolated. If the command is interrupted here, repeating it completes the change.
         if let Some(network) = self.network
@@ -109,11 +119,7 @@ impl Create {
             let spec = machine.vm.spec.clone();
             machine.vm = machine.edit(spec, hardware).await?;
         }
-        if self.start {
-            machine.start().await
-        } else {
-            machine.print(&machine.vm)
-        }
+        machine.finish(self.start).await
     }
 
     /// Chooses the node, and returns the disk for its base image. A repeated command chooses the node that has the machine.
@@ -132,8 +138,9 @@ impl Create {
             let free_bytes = resources
                 .memory_bytes
                 .saturating_sub(resources.taken_memory_bytes);
+            let rank = (nodes.admin.is_fit(channel.clone()).await, free_bytes);
             let Some(name) = &self.image else {
-                return Ok((free_bytes, None));
+                return Ok((rank, None));
             };
             let image = describe(channel, name).await?;
             if image.state != ImageState::Ready {
@@ -145,7 +152,7 @@ impl Create {
                 DiskFormat::Raw
             };
             Ok((
-                free_bytes,
+                rank,
                 Some(Disk {
                     base: image.hash,
                     format,
@@ -159,7 +166,9 @@ impl Create {
             .found
             .into_iter()
             .filter(|it| owner.is_none_or(|owner| owner == it.0));
-        let best = offers.min_by_key(|(_, (free_bytes, _))| Reverse(*free_bytes));
+        // If only such nodes remain, the chosen one says why it refuses.
+        let drained = nodes.admin.drained().await;
+        let best = offers.min_by_key(|(id, (rank, _))| (drained.contains(id), Reverse(*rank)));
         best.map(|(node, (_, base))| (node, base)).ok_or_else(|| {
             Error::failed(match (owner, &self.image) {
                 (Some(node), _) => format!("node {node} has a machine with this name already"),

@@ -1,4 +1,4 @@
-//! `blixard vm recreate`, and `vm delete` for a lost machine.
+//! `blixard vm recreate` and `restore`, and `vm delete` for a lost machine.
 
 use std::path::PathBuf;
 
@@ -22,6 +22,8 @@ pub(crate) struct Recreate {
     /// Take the disks from this backup
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
+    #[command(flatten)]
+    files: backup::DiskFiles,
     /// Also start the machine
     #[arg(long)]
     start: bool,
@@ -30,23 +32,46 @@ pub(crate) struct Recreate {
 impl Recreate {
     pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
         let selected: Vec<_> = nodes.selected().collect();
-        let created = backup::recreate(
+        let created = backup::recreate_with(
             &nodes.admin,
             &self.name.name,
             &selected,
             self.backup.as_deref(),
+            &self.files,
         );
         let (node, vm, lost) = created.await.map_err(failure)?;
         nodes.output.result(
             &json!({ "lost": lost }),
             lost.iter().map(|it| format!("lost: {it}")),
         )?;
-        let machine = Machine::new(nodes, node, vm);
-        if self.start {
-            machine.start().await
-        } else {
-            machine.print(&machine.vm)
-        }
+        Machine::new(nodes, node, vm).finish(self.start).await
+    }
+}
+
+/// Create a machine from a backup; existing machines are never overwritten
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  blixard vm restore web --backup backup.tar --as web-monday")]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    machine: backup::RestoreMachine,
+    /// Also start the machine
+    #[arg(long)]
+    start: bool,
+}
+
+impl Restore {
+    pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
+        let selected: Vec<_> = nodes.selected().collect();
+        let (it, time) = self
+            .machine
+            .run(&nodes.admin, &selected)
+            .await
+            .map_err(failure)?;
+        nodes.output.aside(
+            &json!({ "backup": time }),
+            [format!("restored from the backup of {time}")],
+        );
+        Machine::new(nodes, it.node, it.vm).finish(self.start).await
     }
 }
 

@@ -38,7 +38,10 @@ impl Name {
                 nodes.clone()
             })
             .await?;
-        if let ([], Some(Placed { node, fate, .. })) = (&owners.found[..], known.first()) {
+        if let ([], Some(Placed { node, fate, .. })) = (
+            &owners.found[..],
+            kept.first().copied().or_else(|| known.first()),
+        ) {
             let name = &self.name;
             if *fate == Fate::Lost {
                 return Err(Error::failed(format!(
@@ -49,7 +52,7 @@ impl Name {
                 return Err(Error::new(
                     Exit::Unreachable,
                     format!(
-                        "{name} is on node {node}, which does not answer; if the node is gone for ever, \
+                        "{name} is on node {node}, which does not answer for it: see `blixard node status`; if the node is gone for ever, \
                      run `blixard member lost {node}`"
                     ),
                 ));
@@ -120,6 +123,15 @@ impl Machine {
     pub(super) async fn start(&self) -> Result<()> {
         let changed = self.vms.start(self.name(), Change::default()).await?.vm;
         self.wait(changed, Goal::State(VmState::Running)).await
+    }
+
+    /// Starts a new machine, or only prints it.
+    pub(super) async fn finish(&self, starts: bool) -> Result<()> {
+        if starts {
+            self.start().await
+        } else {
+            self.print(&self.vm)
+        }
     }
 
     /// Changes the machine, unless another request has changed it since it was read.

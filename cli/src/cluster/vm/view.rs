@@ -1,8 +1,13 @@
 //! `blixard vm ls`, `show` and `watch`.
 
-use blixard_node::control::Fate;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use blixard_node::control::{Fate, Placed};
 use blixard_rpc::Code;
-use blixard_services::vm::{Vms as _, VmsClient};
+use blixard_services::vm::{Vm, Vms as _, VmsClient};
 use futures_util::future::try_join_all;
 
 use super::machine::{MESSAGE, Machine, print_event, reason};
@@ -34,13 +39,8 @@ pub(super) async fn list(nodes: &Nodes) -> Result<()> {
         Err(error) if known.is_ok() && error.exit == Exit::Unreachable => Answers::none(error.exit),
         lists => lists?,
     };
-    let answered: Vec<_> = lists.found.iter().map(|it| it.0).collect();
     // Earlier releases know only their own machines.
-    for it in known.unwrap_or_default() {
-        if nodes.is_selected(it.node) && (it.fate == Fate::Lost || !answered.contains(&it.node)) {
-            lists.found.push((it.node, vec![it.into_unknown()]));
-        }
-    }
+    add_unknown(nodes, &mut lists.found, known.unwrap_or_default()).await;
     let columns = ["NAME", "NODE", "STATE", "SINCE", "CPUS", "MEMORY", "REASON"];
     print_list(nodes.output, MESSAGE, &lists.found, columns, |node, vm| {
         [
@@ -54,6 +54,39 @@ pub(super) async fn list(nodes: &Nodes) -> Result<()> {
         ]
     })?;
     lists.complete()
+}
+
+/// Adds the machines that the cluster knows, and for which no node answers.
+async fn add_unknown(nodes: &Nodes, lists: &mut Vec<(u64, Vec<Vm>)>, mut known: Vec<Placed>) {
+    let (mut names, mut listed) = (BTreeSet::new(), BTreeMap::new());
+    for (node, vm) in lists
+        .iter()
+        .flat_map(|(node, all)| all.iter().map(|it| (*node, it)))
+    {
+        names.insert((node, vm.name.clone()));
+        listed.insert(vm.uuid.clone(), (node, vm.migration.is_some()));
+    }
+    known.retain(|it| {
+        nodes.is_selected(it.node)
+            && (it.fate == Fate::Lost || !names.contains(&(it.node, it.vm.name.clone())))
+    });
+    // A node with a leader is about to report why it lacks a machine. Another one may have old data.
+    for (node, _) in lists.iter() {
+        let is_missed = |it: &Placed| it.node == *node && it.fate == Fate::Kept;
+        if known.iter().any(is_missed) && nodes.admin.is_fit(nodes.channel(*node)).await {
+            known.retain(|it| !is_missed(it));
+        }
+    }
+    // Both nodes of an interrupted migration have a record of the machine.
+    known.sort_by_key(|it| (it.fate != Fate::Kept, Reverse(it.vm.version)));
+    for it in known {
+        let moves = it.vm.migration.is_some();
+        let twin = listed.get(&it.vm.uuid).filter(|_| !it.vm.uuid.is_empty());
+        if twin.is_none_or(|twin| twin.0 != it.node && !twin.1 && !moves) {
+            listed.insert(it.vm.uuid.clone(), (it.node, moves));
+            lists.push((it.node, vec![it.into_unknown()]));
+        }
+    }
 }
 
 pub(super) async fn show(

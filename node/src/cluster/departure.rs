@@ -1,0 +1,39 @@
+//! [`Departure`]: the ways in which a host leaves the cluster.
+
+use blixard_rpc::{CallOptions, Result, call::Request, dispatch::BoxFuture};
+
+/// The way in which a host leaves. The request of `Remove` has no field for it, so it travels as
+/// metadata, which earlier releases ignore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Departure {
+    /// A host that runs must have no machines.
+    #[default]
+    Orderly,
+    /// The host keeps its machines.
+    Forced,
+    /// The host is gone, and its machines are about to be given up.
+    Lost,
+}
+
+/// Checks on the leader that the member with this id may leave.
+pub(super) type Guard = dyn Fn(u64, Departure) -> BoxFuture<'static, Result<()>> + Send + Sync;
+
+impl Departure {
+    pub(super) fn of(request: &Request) -> Self {
+        match request.metadata.get(KEY) {
+            Some("force") => Self::Forced,
+            Some("lost") => Self::Lost,
+            _ => Self::Orderly,
+        }
+    }
+
+    pub(crate) fn options(self) -> CallOptions {
+        match self {
+            Self::Orderly => CallOptions::new(),
+            Self::Forced => CallOptions::new().metadata(KEY, "force"),
+            Self::Lost => CallOptions::new().metadata(KEY, "lost"),
+        }
+    }
+}
+
+const KEY: &str = "blixard-removal";

@@ -1,0 +1,123 @@
+//! Receives the overlays of a machine from a backup.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+use blixard_rpc::{Result, Status, Streaming};
+use blixard_services::vm::{VmHost, VmState, Vms as _, qemu::Qemu};
+use tokio::{fs, io::AsyncWriteExt as _};
+
+use super::{
+    api::{DiskPart, Fate, Placed},
+    registry,
+    shared::Shared,
+};
+use crate::durable::{self, Draft};
+
+/// Creates the machine that the first part describes.
+pub(super) async fn restore_machine(
+    shared: &Shared,
+    host: &VmHost<Qemu>,
+    data: &Path,
+    mut parts: Streaming<DiskPart>,
+) -> Result<Placed> {
+    let first = parts.next().await.transpose()?.and_then(|it| it.saved);
+    let saved = first
+        .ok_or_else(|| Status::invalid_argument("the first part must describe the machine"))?;
+    let name = &saved.vm.name;
+    let known = registry::machines(shared, Some(name)).await?;
+    if known
+        .iter()
+        .any(|it| it.fate == Fate::Lost && it.vm.uuid != saved.vm.uuid)
+    {
+        return Err(Status::already_exists(format!(
+            "another machine {name} is lost: recreate or delete it first, or use another name"
+        )));
+    }
+    let drafts = Draft::create(data.join(DRAFTS))?;
+    let overlays = async {
+        receive(&drafts.0, None, parts)
+            .await
+            .map(|_| drafts.0.clone())
+    };
+    let vm = host.restore(saved.vm, &saved.hardware, overlays).await?;
+    Ok(Placed {
+        node: shared.id,
+        vm,
+        store: shared.replica.store_id(),
+        ..saved
+    })
+}
+
+/// Gives the overlays to a machine that has never run, and returns its name.
+pub(super) async fn restore_disks(
+    host: &VmHost<Qemu>,
+    data: &Path,
+    mut parts: Streaming<DiskPart>,
+) -> Result<String> {
+    let Some(first) = parts.next().await.transpose()? else {
+        return Ok(String::new());
+    };
+    let (name, drafts) = (first.machine.clone(), Draft::create(data.join(DRAFTS))?);
+    let folder = unused(host, data, &name).await?;
+    for file in receive(&drafts.0, Some(first), parts).await? {
+        if unused(host, data, &name).await? != folder {
+            return Err(Status::aborted(format!(
+                "{name} was deleted during its restore"
+            )));
+        }
+        durable::create_folder(&folder)?;
+        durable::rename(&drafts.0.join(&file), &folder.join(file))?;
+    }
+    host.mark_restored(&name).await?;
+    Ok(name)
+}
+
+/// Returns the folder of a machine that has never run.
+async fn unused(host: &VmHost<Qemu>, data: &Path, name: &str) -> Result<PathBuf> {
+    let vm = host.get(name.to_owned()).await?.vm;
+    if vm.state != VmState::Created {
+        return Err(Status::failed_precondition(format!(
+            "{name} has run, and has disks of its own: delete it first"
+        )));
+    }
+    Ok(data.join("run").join(vm.uuid.replace('-', "")))
+}
+
+/// Writes and syncs the files, and returns their names.
+async fn receive(
+    folder: &Path,
+    mut first: Option<DiskPart>,
+    mut parts: Streaming<DiskPart>,
+) -> Result<BTreeSet<String>> {
+    let mut files = BTreeSet::new();
+    while let Some(part) = match first.take() {
+        None => parts.next().await.transpose()?,
+        first => first,
+    } {
+        let stem = part.file.strip_suffix(".qcow2");
+        if !stem.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')) {
+            return Err(Status::invalid_argument(format!(
+                "{:?} is no overlay",
+                part.file
+            )));
+        }
+        let mut file = fs::File::options()
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(folder.join(&part.file))
+            .await?;
+        file.write_all(&part.data).await?;
+        file.flush().await?;
+        files.insert(part.file);
+    }
+    for file in &files {
+        fs::File::open(folder.join(file)).await?.sync_all().await?;
+    }
+    Ok(files)
+}
+
+const DRAFTS: &str = "disks.new";
