@@ -58,6 +58,12 @@ async fn a_grown_cluster_changes_its_first_node_an_address_and_its_authority() {
     cluster.kill(2).await;
     cluster.up(2).await;
     cluster.until("blixard member lead 2").await;
+
+    // No file of another node describes the last one.
+    cluster.until("blixard member rm 3").await;
+    cluster
+        .until("blixard member add 3 && blixard kv get a -n 3")
+        .await;
 }
 
 #[tokio::test]

@@ -1,13 +1,17 @@
 //! Commands that change a whole cluster. Each test has a network of its own, in which node N has the
-//! address 127.0.42.N.
+//! address 127.0.42.N, or a host of its own in a `Site`.
 
 mod hosts;
 mod members;
+mod repairs;
+mod sequences;
+mod site;
 mod transports;
 
 use std::{
     collections::BTreeMap,
     ops::Deref,
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -45,8 +49,10 @@ impl Cluster {
     }
 
     async fn up(&mut self, id: u64) {
+        let host = Some(format!("/run/netns/h{id}")).filter(|it| Path::new(it).exists());
+        let host = host.map(|it| format!("nsenter -n{it}")).unwrap_or_default();
         let mut node = self.spawn(&format!(
-            "env -C c/node-{id} sh -c 'exec blixard node run node*.toml' 2>>{id}.log"
+            "{host} env -C c/node-{id} sh -c 'exec blixard node run node*.toml' 2>>{id}.log"
         ));
         node.line().await;
         self.nodes.insert(id, node);
@@ -76,7 +82,7 @@ impl Cluster {
                 "{line}: {out}{errors}\n{}",
                 self.ok("tail *.log").await
             );
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            tokio::time::sleep(Duration::from_millis(250) + began.elapsed() / 5).await;
         }
     }
 
