@@ -22,7 +22,7 @@ async fn a_python_client_calls_a_node() {
     // A client that has only an ECDSA key, as other programs create it.
     let (authority, key) = (
         Authority::open(folder.path()).unwrap(),
-        KeyPair::generate().unwrap(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
     );
     let certificate = authority.issue(
         &["stranger"],

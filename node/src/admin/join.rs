@@ -225,7 +225,7 @@ impl Keys {
             // Some gRPC clients support no Ed25519 certificates.
             write_private(
                 &draft.join("key.pem"),
-                &KeyPair::generate()?.serialize_pem(),
+                &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem(),
             )?;
             durable::rename(&draft, &folder)?;
         }

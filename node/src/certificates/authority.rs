@@ -174,7 +174,7 @@ impl fmt::Debug for Authority {
 
 /// Returns the certificate and the key of a new authority, in PEM format.
 pub(crate) fn generate(cluster: &str) -> Result<(String, String), Failure> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     // Digits of the key distinguish the authorities of clusters with the same name.
     let digits = hex::encode(&key.public_key_raw()[1..5]);
     let mut params = CertificateParams::default();

@@ -37,7 +37,10 @@ pub fn create(
     authority: &Authority,
     valid: Duration,
 ) -> Result<EndpointId, Failure> {
-    let (secret, key) = (SecretKey::generate(), KeyPair::generate()?);
+    let (secret, key) = (
+        SecretKey::generate(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+    );
     let public_key = key.subject_public_key_info();
     let link = key_link(secret.public().as_bytes(), &public_key, |message| {
         secret.sign(message).to_bytes()

@@ -87,7 +87,7 @@ mod tests {
         // Times from 2050 on have another encoding.
         params.not_before = date_time_ymd(1970, 1, 2);
         params.not_after = date_time_ymd(2050, 1, 1);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
         let day = |day: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(day * 86_400);
 

@@ -156,13 +156,13 @@ async fn every_event_is_one_line() {
     // Statuses over gRPC, to a client whose certificate has the text in its name.
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let authority = CertifiedIssuer::self_signed(authority, key).unwrap();
     let sign = |names: Vec<String>, uri: &str| {
         let mut params = CertificateParams::new(names).unwrap();
         let uri = SanType::URI(uri.try_into().unwrap());
         params.subject_alt_names.push(uri);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = params.signed_by(&key, &authority).unwrap();
         (certificate.pem(), key.serialize_pem())
     };

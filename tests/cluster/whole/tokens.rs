@@ -97,7 +97,7 @@ async fn invalid_tokens_are_refused_with_the_reason() {
         let connection = IrohConnector::new(endpoint).dial(member).await?;
         let peer = NewPeer {
             key: key.public().to_string(),
-            certificate_key: KeyPair::generate()
+            certificate_key: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
                 .unwrap()
                 .subject_public_key_info()
                 .into(),

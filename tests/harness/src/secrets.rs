@@ -61,7 +61,8 @@ impl Authority {
         let mut params =
             CertificateParams::new(Vec::new()).expect("a certificate without names is valid");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key can be generated");
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key can be generated");
         let issuer =
             CertifiedIssuer::self_signed(params, key).expect("the authority can sign certificates");
         let pem = issuer.pem();

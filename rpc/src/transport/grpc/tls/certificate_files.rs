@@ -175,9 +175,12 @@ mod tests {
         let at = |name: &str| folder.0.join(name);
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap());
+        let authority = CertifiedIssuer::self_signed(
+            params,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let authority = authority.unwrap();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let write = |file: &str, name: &str, until: i32| {
             let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
             params.not_after = date_time_ymd(until, 1, 1);

@@ -448,7 +448,11 @@ mod tests {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
-        Authority::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+        Authority::self_signed(
+            params,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        )
+        .unwrap()
     }
 
     /// A certificate and its key.
@@ -456,7 +460,7 @@ mod tests {
 
     /// Creates a certificate for `localhost`, after `change` has modified its parameters.
     fn sign(authority: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Signed {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         change(&mut params);
         let certificate = params.signed_by(&key, authority).unwrap();
@@ -516,7 +520,11 @@ mod tests {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.not_before = date_time_ymd(from, 1, 1);
             params.not_after = date_time_ymd(until, 1, 1);
-            let own = Authority::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+            let own = Authority::self_signed(
+                params,
+                KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            )
+            .unwrap();
             let message = dial(
                 Some(server(&(own.pem(), own.key().serialize_pem()))),
                 client(&own),

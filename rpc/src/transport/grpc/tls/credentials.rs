@@ -268,7 +268,7 @@ mod tests {
     }
 
     fn made() -> Made {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let request = params.serialize_request(&key).unwrap();
         let certificate = params.self_signed(&key).unwrap();

@@ -132,7 +132,10 @@ mod tests {
     #[test]
     fn kinds_of_keys_are_named() {
         for (pair, says) in [
-            (KeyPair::generate(), "ECDSA key on P-256 sha256:"),
+            (
+                KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
+                "ECDSA key on P-256 sha256:",
+            ),
             (
                 KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384),
                 "ECDSA key on P-384 sha256:",
@@ -154,7 +157,8 @@ mod tests {
     fn a_link_proves_an_ed25519_key_only_in_a_certificate_for_the_signed_key() {
         let peer = KeyPair::generate_for(&PKCS_ED25519).unwrap();
         let id: [u8; 32] = peer.public_key_raw().try_into().unwrap();
-        let [own, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let [own, other] =
+            [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let link = key_link(&id, &own.subject_public_key_info(), |message| {
             peer.sign(message).unwrap().try_into().unwrap()
         });
