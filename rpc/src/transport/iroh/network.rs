@@ -148,14 +148,7 @@ impl NetworkConfig {
                 .relay_mode(RelayMode::Custom(relays.clone()))
                 .address_lookup(AtRelays(self.relays().to_vec())),
         };
-        // rustls 0.23.49 prefers P-384, for which ring has only slow, portable code.
-        let mut provider = default_provider().as_ref().clone();
-        provider
-            .kx_groups
-            .sort_by_key(|it| it.name().as_str() == Some("secp384r1"));
-        let builder = builder
-            .crypto_provider(provider.into())
-            .transport_config(self.transport(Distance::Near));
+        let builder = builder.transport_config(self.transport(Distance::Near));
         // A browser checks certificates and chooses proxies itself.
         if IS_BROWSER || relays.is_empty() {
             return builder;

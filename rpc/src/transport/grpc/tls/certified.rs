@@ -87,12 +87,7 @@ pub(super) fn problem(side: Side, certificate: &CertificateDer<'_>) -> Option<St
 
 #[allow(deprecated, reason = "iroh uses ring as well")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    let mut provider = ring::default_provider();
-    // rustls 0.23.49 prefers P-384, for which ring has only slow, portable code.
-    provider
-        .kx_groups
-        .sort_by_key(|it| it.name() == ring::kx_group::SECP384R1.name());
-    Arc::new(provider)
+    Arc::new(ring::default_provider())
 }
 
 pub(super) fn unusable(error: impl std::error::Error + Send + Sync + 'static) -> Status {
