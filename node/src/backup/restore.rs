@@ -129,20 +129,23 @@ fn extract(path: &Path, to: &Path, id: u64, omissions: &mut Omissions) -> io::Re
 }
 
 /// Refuses to give the machines of another node the files of this host that only have the same names.
+/// Files that have arrived after the backup count as the copies that the manual asks for.
 fn check_files(config: &NodeConfig, draft: &Path, archive: &Omissions) -> io::Result<()> {
     let (id, Some(vm)) = (config.node.id, &config.vm) else {
         return Ok(());
     };
     let machines = archive.machines()?.remove(&id).unwrap_or_default();
-    let disks = machines
-        .iter()
-        .flat_map(|it| &it.vm.spec.disks)
-        .filter(|it| it.base.is_empty());
-    let files = Vec::from_iter(
-        disks
-            .map(|it| vm.images.join(&it.image))
-            .filter(|it| it.exists()),
-    );
+    let mut files = Vec::new();
+    for saved in machines.iter().map(|it| &it.vm) {
+        for disk in saved.spec.disks.iter().filter(|it| it.base.is_empty()) {
+            let file = vm.images.join(&disk.image);
+            if let Ok(found) = fs::metadata(&file) {
+                // The state of a saved machine begins with the backup.
+                let is_new = found.created().or_else(|_| found.modified()).ok() > saved.since;
+                files.push((file, is_new));
+            }
+        }
+    }
     if files.is_empty() {
         return Ok(());
     }
@@ -153,6 +156,16 @@ fn check_files(config: &NodeConfig, draft: &Path, archive: &Omissions) -> io::Re
         .iter()
         .any(|it| it.id == id && saved == Some(&it.key.to_string()))
     {
+        return Ok(());
+    }
+    let (are_new, files) = (
+        files.iter().all(|it| it.1),
+        Vec::from_iter(files.iter().map(|it| &it.0)),
+    );
+    if are_new {
+        eprintln!(
+            "Before you start the machines, check that these files are copies of their disks: {files:?}\n"
+        );
         return Ok(());
     }
     Err(io::Error::other(format!(

@@ -139,6 +139,8 @@ async fn a_restore_overwrites_nothing_and_attaches_only_chosen_files() {
         "of the machine mail",
     )
     .await;
+    site.ok("blixard node init other 1 && touch other/images/disk.raw")
+        .await;
     site.ok("blixard node backup c/admin backup.tar").await;
     let [beside, delete, back] = manual("restore");
     site.says(back, 1, "no machine was overwritten").await;
@@ -176,8 +178,6 @@ async fn a_restore_overwrites_nothing_and_attaches_only_chosen_files() {
     )
     .await;
 
-    site.ok("blixard node init other 1 && touch other/images/disk.raw")
-        .await;
     let restore = "node restore backup.tar other/node-1.toml --machines-only";
     site.says(restore, 1, "another host").await;
     site.ok(&format!("rm other/images/disk.raw && blixard {restore}"))

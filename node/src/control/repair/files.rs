@@ -105,7 +105,7 @@ pub(crate) async fn admit_admins(shared: Shared, gate: Gate, admissions: Admissi
 }
 
 /// Admits an administrator on the leader. A removed key stays removed.
-pub(in crate::control) async fn admit(
+pub(crate) async fn admit(
     admissions: &AdmissionStore,
     gate: &Gate,
     node: u64,

@@ -78,7 +78,7 @@ async fn is_alive(shared: &Shared, id: u64) -> bool {
 
 /// Checks that all other members trust an authority before this member takes a certificate from it,
 /// and that they have such certificates before this member trusts it `alone`.
-pub(in crate::control) async fn check_authority(
+pub(crate) async fn check_authority(
     shared: &Shared,
     own: &Holder,
     authority: &str,

@@ -17,7 +17,7 @@ use super::super::{
 use crate::{cluster::gate::Gate, monitor::inventory::all_machines};
 
 /// Tells a node whether it still belongs to the cluster. `member` is its id if it is a member.
-pub(in crate::control) async fn verdict(
+pub(crate) async fn verdict(
     shared: &Shared,
     gate: &Gate,
     cx: &Context,
