@@ -106,7 +106,7 @@ fn own_address(config: &NodeConfig) -> Option<MemberSettings> {
             bound.set_ip(
                 own.iroh
                     .filter(is_local)
-                    .map_or(Ipv4Addr::LOCALHOST.into(), |it| it.ip()),
+                    .map_or_else(|| Ipv4Addr::LOCALHOST.into(), |it| it.ip()),
             );
         }
         own.iroh = Some(bound);

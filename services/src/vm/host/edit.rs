@@ -33,7 +33,7 @@ pub(super) async fn edit<H: Hypervisor>(
         Err(status) => Err(status.clone()),
     };
     let files = entry.reserve_files(shared, &name, &spec).await;
-    let possible = possible.and(files.as_ref().map(drop).map_err(Status::clone));
+    let possible = possible.and_then(|()| files.as_ref().map(drop).map_err(Status::clone));
     let exceptions = Arc::clone(&shared.health_check_addresses);
     let named = name.clone();
     let edit = move |record: Option<&Record>, _| {

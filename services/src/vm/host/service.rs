@@ -133,7 +133,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
             .entry
             .reserve_files(&self.0.shared, &name, &spec)
             .await;
-        possible = possible.and(files.as_ref().map(drop).map_err(Status::clone));
+        possible = possible.and_then(|()| files.as_ref().map(drop).map_err(Status::clone));
         if known.is_err() && possible.is_ok() {
             possible = self.0.entry.before_create.run(&new).await;
         }
