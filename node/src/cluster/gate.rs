@@ -52,6 +52,8 @@ struct Sources {
     admission: Admission,
     /// Nodes that only another member has named, by their keys.
     introduced: BTreeMap<String, Record>,
+    /// Key of an introduced node that the cluster has added again, after a removal in `admission`.
+    returned: Option<String>,
     /// Roles that result from the other fields.
     peers: Peers,
 }
@@ -122,6 +124,21 @@ impl Gate {
         .map_err(|error| Status::internal(error.to_string()))
     }
 
+    /// Returns the keys that the cluster has removed, as far as this node knows.
+    pub(super) fn removed_keys(&self) -> BTreeSet<String> {
+        self.sources()
+            .admission
+            .removed()
+            .map(|it| it.key().to_owned())
+            .collect()
+    }
+
+    /// Same as [`introduce`](Self::introduce), for a node whose removal the cluster has taken back.
+    pub(super) fn readmit(&self, id: u64, key: &str) -> Result<()> {
+        self.sources().returned = Some(key.to_lowercase());
+        self.introduce(id, key)
+    }
+
     /// Returns whether nodes have a role only because of [`introduce`](Self::introduce).
     #[must_use]
     pub fn has_introduced(&self) -> bool {
@@ -138,6 +155,7 @@ impl Gate {
     pub fn retain(&self, is_member: impl Fn(u64, &str) -> bool) -> Result<Vec<u64>> {
         let mut strangers = Vec::new();
         self.change(|roles| {
+            roles.returned = None;
             let Sources {
                 admission,
                 introduced,
@@ -293,7 +311,8 @@ impl Sources {
         let listed: BTreeSet<String> = peers.values().map(key).collect();
         let introduced = self.introduced.values();
         let introduced = introduced
-            .filter(|it| !removed.contains(it.key()) && self.admission.peer(it.key()).is_none());
+            .filter(|it| !removed.contains(it.key()) || self.returned.as_deref() == Some(it.key()))
+            .filter(|it| self.admission.peer(it.key()).is_none());
         let joined = self
             .admission
             .peers()

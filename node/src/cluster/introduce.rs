@@ -5,6 +5,7 @@ use std::{fmt, time::Duration};
 use blixard_raft_transport::Transport;
 use blixard_rpc::{CallOptions, Context, Result, status::OneLine};
 use blixard_services::{
+    auth::Role,
     cluster::{ClusterAdmin as _, ClusterAdminClient, Member, MemberStatus, Operation, Outcome},
     status::{ClusterSource as _, NodeStatus as _, NodeStatusClient},
 };
@@ -66,6 +67,8 @@ impl Introducer {
             let Ok(channel) = self.directory.channel(known.id()) else {
                 continue;
             };
+            // Asked before the list, so that the list is at least as new.
+            let is_ahead = self.is_ahead(known.id()).await.unwrap_or_default();
             let known = ClusterAdminClient::new(channel);
             let cx = Context::with_deadline(DEADLINE);
             let Ok(answer) = known.forward(&cx, Operation::List).await else {
@@ -76,20 +79,35 @@ impl Introducer {
             };
             let members = list.members.iter();
             for member in members.filter(|it| it.status != MemberStatus::Joined) {
-                if let Err(error) = self.introduce(member) {
+                if let Err(error) = self.introduce(member, is_ahead) {
                     tracing::warn!(member = member.id, error = %OneLine(&error), "a member is not known, and cannot be introduced");
                 }
             }
         }
     }
 
-    fn introduce(&self, member: &Member) -> Result<()> {
+    /// Returns whether a member that was not removed has applied all entries of this node. It then
+    /// knows all removals that this node knows, so a removed node that it lists was added again.
+    async fn is_ahead(&self, id: u64) -> Result<bool> {
+        let key = self.directory.member(id)?.key.to_string();
+        if self.gate.removed_keys().is_empty() || !self.gate.covers(&key, Role::Node) {
+            return Ok(false);
+        }
+        let member = NodeStatusClient::new(self.directory.channel(id)?);
+        Ok(member.with(DEADLINE).raft().await?.applied_index > self.status.raft()?.last_index)
+    }
+
+    fn introduce(&self, member: &Member, is_current: bool) -> Result<()> {
+        // This node would refuse the leader, and with it the entry that ends its removal.
+        let has_returned = is_current
+            && member.status == MemberStatus::Leader
+            && self.gate.removed_keys().contains(&member.key);
         let is_known = self
             .transport
             .members()
             .iter()
             .any(|it| it.id() == member.id);
-        if is_known || member.id == self.transport.id() {
+        if is_known && !has_returned || member.id == self.transport.id() {
             return Ok(());
         }
         let Some(settings) = MemberSettings::of(member.id, &super::peers::member_info(member))
@@ -97,6 +115,9 @@ impl Introducer {
             return Ok(());
         };
         self.transport.set_member(settings.member()?)?;
+        if has_returned {
+            return self.gate.readmit(member.id, &member.key);
+        }
         self.gate.introduce(member.id, &member.key)
     }
 

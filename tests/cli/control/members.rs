@@ -83,3 +83,26 @@ async fn certificates_from_a_wrong_clock_are_replaced() {
         cluster.form().await;
     }
 }
+
+#[tokio::test]
+async fn a_node_that_knows_only_the_removal_of_the_leader_catches_up() {
+    if !lab::enter() {
+        return;
+    }
+    let mut cluster = Cluster::unformed(4, "").await;
+    cluster.form().await;
+    cluster
+        .until("blixard member lead 2 && blixard member rm 4 && [ -e c/node-1/data/revoked ]")
+        .await;
+    cluster.kill(1).await;
+    cluster
+        .until("blixard member add 4 && blixard member lead 4")
+        .await;
+    cluster.up(1).await;
+    cluster
+        .until("blixard node status && blixard member lead 1")
+        .await;
+    cluster
+        .until("blixard member rm 4 && blixard node status")
+        .await;
+}
