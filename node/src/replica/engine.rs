@@ -238,7 +238,7 @@ impl Replica {
         applied.map_or((0, 0), |it| (it.leader_id.term, it.index))
     }
 
-    /// Returns the reason if the engine waits for space on its disk.
+    /// Returns the reason if the engine waits for its disk, which is full or hangs.
     pub(crate) fn blocked(&self) -> Option<String> {
         self.log.blocked()
     }
@@ -249,7 +249,7 @@ impl Replica {
             .or_else(|| self.cluster().leader())
     }
 
-    /// Returns the member whose heartbeats arrive while the engine waits for space. The engine itself
+    /// Returns the member whose heartbeats arrive while the engine is blocked. The engine itself
     /// cannot record a new leader then.
     pub(crate) fn leader_while_blocked(&self) -> Option<u64> {
         self.blocked()?;
@@ -368,7 +368,7 @@ impl Replica {
         let _call = self.begin_call()?;
         let written = self.unless_succeeded(self.raft.client_write(command)).await;
         match written.map_err(|id| KvError::Unclear {
-            reason: format!("the disk of the leader is full, and member {id} leads now"),
+            reason: format!("the leader cannot write to its disk, and member {id} leads now"),
         })? {
             Ok(done) => Ok((done.log_id.index, done.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {

@@ -10,7 +10,7 @@ use std::{
 
 use blixard_raft_transport::openraft::{LogStore, StateStore, Types};
 use openraft::{Instant as _, Raft, RaftMetrics, async_runtime::watch::WatchReceiver as _};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::machine::Kv;
 
@@ -23,7 +23,7 @@ pub(super) async fn lead(
     is_removed: Arc<AtomicBool>,
     election_timeout: Duration,
 ) {
-    let (mut applied, mut progressed, mut yielded) = (None, Instant::now(), None);
+    let mut yielded = None;
     loop {
         sleep(election_timeout / 3).await;
         let now = raft.metrics().borrow_watched().clone();
@@ -31,13 +31,8 @@ pub(super) async fn lead(
             && yielded != Some(now.current_term)
             && !is_removed.load(Ordering::Relaxed);
         let successor = successor(&now, 2 * election_timeout).filter(|_| leads);
-        let index = now.last_applied.map(|it| it.index);
-        // Only the own disk can keep the leader from applying entries that a follower has stored.
-        if index != applied || successor.is_none_or(|(matched, _)| matched <= index) {
-            (applied, progressed) = (index, Instant::now());
-        }
         let done = match successor {
-            Some((_, member)) if log.blocked().is_some() || progressed.elapsed() > MAX_STALL => {
+            Some(member) if log.blocked().is_some() => {
                 tracing::warn!(
                     kind = "leader",
                     member,
@@ -56,9 +51,9 @@ pub(super) async fn lead(
     }
 }
 
-/// Returns the last entry and the id of the voter with the longest log, if the other voters that
+/// Returns the voter with the longest log, if the other voters that
 /// answer are a majority. Otherwise the cluster would lose its reads as well.
-fn successor(metrics: &RaftMetrics<Types<Kv>>, recent: Duration) -> Option<(Option<u64>, u64)> {
+fn successor(metrics: &RaftMetrics<Types<Kv>>, recent: Duration) -> Option<u64> {
     let (heartbeats, logs) = (metrics.heartbeat.as_ref()?, metrics.replication.as_ref()?);
     let voters = || metrics.membership_config.voter_ids();
     let answering = voters().filter(|id| *id != metrics.id).filter_map(|id| {
@@ -69,9 +64,6 @@ fn successor(metrics: &RaftMetrics<Types<Kv>>, recent: Duration) -> Option<(Opti
     answering
         .iter()
         .max()
-        .copied()
+        .map(|it| it.1)
         .filter(|_| answering.len() * 2 > voters().count())
 }
-
-/// Time without progress after which a disk counts as hung.
-const MAX_STALL: Duration = Duration::from_secs(15);

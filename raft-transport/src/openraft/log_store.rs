@@ -130,7 +130,8 @@ where
         self.space.blocked_snapshot()
     }
 
-    /// Returns the reason if writes of the log or of the state wait because the disk is full. They continue when there is space.
+    /// Returns the reason if writes of the log or of the state wait because the disk is full, or
+    /// hang for more than 15 seconds. They continue when the disk works again.
     #[must_use]
     pub fn blocked(&self) -> Option<String> {
         self.space.blocked()

@@ -107,7 +107,7 @@ impl Inner {
     /// Syncs the file. A failed sync must not be repeated: the system may have dropped the unwritten data.
     fn sync(&self) -> io::Result<()> {
         self.unsynced_bytes.store(0, Ordering::Relaxed);
-        self.file.sync_data()
+        self.space.watch(&self.path, || self.file.sync_data())
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {

@@ -113,7 +113,7 @@ impl Mark {
             file.seek(SeekFrom::Start(slot % 2 * SLOT_BYTES as u64))?;
             file.write_all(&bytes)
         })?;
-        file.sync_data()
+        self.space.watch(&self.path, || file.sync_data())
     }
 
     fn rename(&mut self) -> io::Result<()> {

@@ -1,10 +1,10 @@
-//! [`Space`]: repeats writes that fail because the disk is full.
+//! [`Space`]: repeats writes that fail because the disk is full, and notices writes that hang.
 
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use blixard_rpc::observe::LogLimiter;
@@ -30,6 +30,8 @@ struct Waiting {
     snapshots: usize,
     /// Reason of the last failure.
     reason: String,
+    /// Start and file of each write or sync in progress.
+    running: Vec<(Instant, PathBuf)>,
     is_closed: bool,
 }
 
@@ -37,7 +39,28 @@ impl Space {
     /// Returns the reason why writes wait, or `None` if no write waits.
     pub(crate) fn blocked(&self) -> Option<String> {
         let waiting = lock(&self.0.waiting);
-        (waiting.writes > 0).then(|| waiting.reason.clone())
+        if waiting.writes > 0 {
+            return Some(waiting.reason.clone());
+        }
+        let (_, path) = waiting
+            .running
+            .iter()
+            .find(|it| it.0.elapsed() > MAX_STALL)?;
+        Some(format!(
+            "a write to {} hangs for more than {MAX_STALL:?}: check this disk",
+            path.display()
+        ))
+    }
+
+    /// Executes an operation on the file at `path` once, and counts it as blocked if it hangs.
+    pub(crate) fn watch<T>(&self, path: &Path, operation: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        lock(&self.0.waiting).running.push((began, path.to_owned()));
+        let result = operation();
+        lock(&self.0.waiting)
+            .running
+            .retain(|it| it.0 != began || it.1 != path);
+        result
     }
 
     /// Returns the reason why a snapshot cannot be built, or `None` if no snapshot waits for space.
@@ -66,7 +89,7 @@ impl Space {
         path: &Path,
         mut write: impl FnMut() -> io::Result<T>,
     ) -> io::Result<T> {
-        let mut result = write();
+        let mut result = self.watch(path, &mut write);
         if !matches!(&result, Err(error) if is_full(error)) {
             return result;
         }
@@ -75,7 +98,7 @@ impl Space {
             && is_full(error)
             && self.wait(path, error, RETRY_INTERVAL)
         {
-            result = write();
+            result = self.watch(path, &mut write);
         }
         lock(&self.0.waiting).writes -= 1;
         result
@@ -112,6 +135,8 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
+/// Time after which a write counts as hung.
+const MAX_STALL: Duration = Duration::from_secs(15);
 /// Time between two attempts to write.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two attempts to write a snapshot.
