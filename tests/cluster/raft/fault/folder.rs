@@ -63,7 +63,8 @@ impl Cluster<'_> {
             self.take_snapshot(node).await;
         }
         let outage = self.outage(node, seed).await;
-        let path = file.path(&self.data(node));
+        // The folder of a node that has joined is behind a link.
+        let path = file.path(&self.data(node)).canonicalize().unwrap();
         let original = fs::read(&path).unwrap();
         damage.apply(&path, &outage.key, seed);
         if let Err(reason) = self.try_start(node).await {
