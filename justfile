@@ -98,7 +98,7 @@ raft ROUNDS="20" RELEASED="aaa05ce":
 
 # Runs random sequences of repairs and faults on real nodes. `just repairs 1 37` repeats the seed 37.
 repairs COUNT="100" FIRST="1":
-    tests/cli/control/sequences {{COUNT}} {{FIRST}}
+    tests/cli/control/sequences/run {{COUNT}} {{FIRST}}
 
 # Upgrades a cluster of released nodes and downgrades it again, under load. The first run builds the released node.
 upgrade RELEASED="aaa05ce":

@@ -31,6 +31,13 @@ pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     rename(&new, path)
 }
 
+/// Returns the path with a suffix after its whole name.
+pub(crate) fn beside(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(suffix);
+    path.with_file_name(name)
+}
+
 /// Syncs a file or a folder, and then gives it its final name. A replaced file keeps its owner.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     if to.exists() {

@@ -184,7 +184,7 @@ impl Node {
         let own_folder = Arc::new(OwnFolder::open(shared.clone(), &config));
         let publisher = Publisher::new(shared.clone());
         let mut cluster = replica.cluster();
-        if let Some(me) = config.members.iter().find(|it| it.id == config.node.id) {
+        if let Some(me) = config.own_member() {
             cluster = cluster.key(*me.key.as_bytes());
         }
         let used: Arc<OnceLock<VmHost<Qemu>>> = Arc::default();
@@ -272,7 +272,9 @@ impl Node {
             copies: data.join("machines.copy.new"),
         });
         let guard = shared.clone();
-        let host = host.guarded(move |id, how| control::check_departure(guard.clone(), id, how));
+        let host = host
+            .images(config.vm.as_ref().map(|it| it.images.as_path()))
+            .guarded(move |id, how| control::check_departure(guard.clone(), id, how));
         let (reloads, raft) = (Arc::new(Reloads::default()), cluster.clone());
         let sources = Sources {
             reloads: Arc::clone(&reloads),
@@ -515,7 +517,7 @@ impl Node {
 
 /// Adds the host in the node's own URL to its certificate, because the address may have changed.
 fn certify_own_host(config: &NodeConfig, certificates: &Holder) {
-    let me = config.members.iter().find(|it| it.id == config.node.id);
+    let me = config.own_member();
     if let Some(Ok(Some(peer))) = me.map(MemberSettings::grpc_peer)
         && certificates.is_self_issued()
         && let Err(error) = certificates.add_name(peer.host().trim_matches(['[', ']']).to_owned())

@@ -56,7 +56,7 @@ async fn set_with(
             field.clone_from(new);
         }
     }
-    // No other member can check the address.
+    // A single node may reach itself at an address that its clients cannot use.
     if members.len() == 1 && !answers_at(folder, &member).await {
         return Err(format!("node {id} does not answer at the new address: start it there first; nothing was changed").into());
     }

@@ -44,7 +44,7 @@ fn check(config: &NodeConfig) -> Result<(), String> {
         // Read first, because the builder would create a missing key.
         let secret = read("iroh.secret_key_file", path)?;
         let key = String::from_utf8_lossy(&secret).trim().parse::<SecretKey>();
-        let me = config.members.iter().find(|it| it.id == config.node.id);
+        let me = config.own_member();
         if key.is_ok_and(|key| me.is_some_and(|me| me.key != key.public())) {
             return Err(format!(
                 "node.id = {}: this member has another key than {}; correct the id or the path",

@@ -28,7 +28,7 @@ use crate::{
 pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
     let (config, _, server) = NodeConfig::load_all(file)?;
     let id = config.node.id;
-    let me = config.members.iter().find(|it| it.id == id);
+    let me = config.own_member();
     let me = me.ok_or("the configuration file does not list the node itself")?;
     let recovery = recover(config.node.data.join("raft"), Kv, id, me.info())?;
 
@@ -69,7 +69,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
     recovery.finish()?;
     config.own_data()?;
     println!(
-        "\nNode {id} is a cluster of its own now:\n  node run {}\nThe other nodes must not start with their old data. Add new ones with `node token --role node`.\nRemove again any peer that was removed after the last entry of node {id}: `node member ls` lists them.",
+        "\nNode {id} is a cluster of its own now:\n  node run {}\nThe other nodes must not start with their old data. Add new ones with `node token --role node`.\nTo take a node back with its machines, move only `raft` and `revoked` out of its data folder, start it, and run `member add`.\nRemove again any peer that was removed after the last entry of node {id}: `node member ls` lists them.",
         file.display()
     );
     Ok(())
@@ -149,7 +149,7 @@ pub(crate) async fn alive(
 
 /// Returns the members in the configuration, and in the folders of clients on this machine.
 fn listed(config: &NodeConfig) -> Vec<MemberSettings> {
-    let own = config.members.iter().find(|it| it.id == config.node.id);
+    let own = config.own_member();
     let folders = [default_folder(), config.authority_folder()];
     let mut members = Vec::new();
     for layout in folders.iter().flat_map(|folder| Layout::open(folder)) {

@@ -3,7 +3,7 @@
 //! ```text
 //! backup.toml        format of the backup, first release that reads it, name of the cluster, and time
 //! state.snapshot     replicated data
-//! nodes/ID/..        machines of a node
+//! nodes/ID/..        machines of a node, and fingerprints of their disks in the image folder
 //! omitted.txt        nodes, machines and snapshots that were left out; earlier releases lack it
 //! BLAKE3SUMS         checksum and path of each file before
 //! ```

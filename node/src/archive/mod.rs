@@ -2,6 +2,7 @@
 
 pub mod archiver;
 mod direct_file;
+pub(crate) mod fingerprints;
 mod format;
 mod omissions;
 pub mod provide;

@@ -14,13 +14,6 @@ pub struct DiskFiles {
 }
 
 impl DiskFiles {
-    /// Uses `file` in place of the disk `old`.
-    #[must_use]
-    pub fn with(mut self, old: &str, file: &str) -> Self {
-        self.disks.push(format!("{old}={file}"));
-        self
-    }
-
     /// Puts the files into a machine that is to be created on one of `nodes`.
     pub(super) fn apply(&self, vm: &mut Vm, nodes: &[u64]) -> Result<(), String> {
         let (name, mut unused) = (&vm.name, Vec::from_iter(&self.disks));

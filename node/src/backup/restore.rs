@@ -11,7 +11,7 @@ use blixard_services::data_folder::DataFolder;
 use crate::{
     Failure,
     admin::recover::alive,
-    archive::{self, Omissions, RESTORED},
+    archive::{self, Omissions, RESTORED, fingerprints},
     config::NodeConfig,
     durable,
     replica::Kv,
@@ -26,7 +26,7 @@ use crate::{
 pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Failure> {
     let (config, _, server) = NodeConfig::load_all(file)?;
     let (id, data) = (config.node.id, &config.node.data);
-    let me = config.members.iter().find(|it| it.id == id);
+    let me = config.own_member();
     let me = me.ok_or("the configuration file does not list the node itself")?;
     check_empty(data, machines_only)?;
     if !machines_only {
@@ -47,7 +47,9 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
         let mut omissions = Omissions::default();
         let machines = extract(path, &draft.0, id, &mut omissions)?;
         let missing = omissions.report()?;
-        check_files(&config, &draft.0, &omissions)?;
+        if machines {
+            check_files(&config, &draft.0)?;
+        }
         if !machines_only {
             let options = StoreOptions::default().member(&config.raft.cluster, id);
             let snapshot = SnapshotFile::open(draft.0.join(archive::STATE))?;
@@ -129,48 +131,26 @@ fn extract(path: &Path, to: &Path, id: u64, omissions: &mut Omissions) -> io::Re
 }
 
 /// Refuses to give the machines of another node the files of this host that only have the same names.
-/// Files that have arrived after the backup count as the copies that the manual asks for.
-fn check_files(config: &NodeConfig, draft: &Path, archive: &Omissions) -> io::Result<()> {
-    let (id, Some(vm)) = (config.node.id, &config.vm) else {
+fn check_files(config: &NodeConfig, draft: &Path) -> io::Result<()> {
+    let Some((me, vm)) = config.own_member().zip(config.vm.as_ref()) else {
         return Ok(());
     };
-    let machines = archive.machines()?.remove(&id).unwrap_or_default();
-    let mut files = Vec::new();
-    for saved in machines.iter().map(|it| &it.vm) {
-        for disk in saved.spec.disks.iter().filter(|it| it.base.is_empty()) {
-            let file = vm.images.join(&disk.image);
-            if let Ok(found) = fs::metadata(&file) {
-                // The state of a saved machine begins with the backup.
-                let is_new = found.created().or_else(|_| found.modified()).ok() > saved.since;
-                files.push((file, is_new));
-            }
-        }
-    }
+    let files = fingerprints::strangers(draft, &vm.images)?;
     if files.is_empty() {
         return Ok(());
     }
+    // The disks of the same node have changed since the backup if its machines have run.
     let members = members_in(&SnapshotFile::open(draft.join(archive::STATE))?)?;
-    let saved = members.get(&id).and_then(|it| it.field("key"));
-    if config
-        .members
-        .iter()
-        .any(|it| it.id == id && saved == Some(&it.key.to_string()))
-    {
-        return Ok(());
-    }
-    let (are_new, files) = (
-        files.iter().all(|it| it.1),
-        Vec::from_iter(files.iter().map(|it| &it.0)),
-    );
-    if are_new {
+    if members.get(&me.id).and_then(|it| it.field("key")) == Some(&me.key.to_string()) {
         eprintln!(
-            "Before you start the machines, check that these files are copies of their disks: {files:?}\n"
+            "The backup does not recognise the files {files:?}. Before you start the machines, check that these are their disks.\n"
         );
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "the backup may come from another host, and its machines would use the existing files {files:?}: \
-         move them away, repeat the command, and then put the disks of the machines there; nothing was changed"
+        "the backup may come from another host, and does not recognise the files {files:?} in {} as the disks of its machines: \
+         move them away, repeat the command, and then put the disks of the machines there; nothing was changed",
+        vm.images.display()
     )))
 }
 
@@ -190,7 +170,7 @@ fn check_empty(data: &Path, machines_only: bool) -> Result<(), Failure> {
                 .any(|it| name == *it)
         {
             return Err(format!(
-                "{} contains data ({}): move it away, or use the configuration of a new node; nothing was changed",
+                "{} contains data ({}): stop the node and move it away, or use the configuration of a new node; nothing was changed",
                 data.display(),
                 name.display()
             )

@@ -8,9 +8,10 @@ use blixard_rpc::{
     runner::{self, DualChannel, DualConfig, Migration, MigrationStrategy},
     transport::{
         grpc::{ClientTls, GrpcConnector},
-        iroh::{Endpoint, IrohConnector},
+        iroh::{ALPN, Endpoint, EndpointAddr, IrohConnector},
     },
 };
+use tokio::time::timeout;
 
 use crate::{
     Failure,
@@ -23,6 +24,7 @@ pub struct Dialler {
     iroh: Option<(IrohConnector, Pool<IrohConnector>)>,
     grpc: Option<(GrpcConnector, Pool<GrpcConnector>)>,
     preference: Migration,
+    endpoint: Option<Endpoint>,
 }
 
 impl Dialler {
@@ -32,7 +34,7 @@ impl Dialler {
     ///
     /// Returns an error if a certificate or its key is invalid.
     pub fn new(config: &NodeConfig, endpoint: Option<&Endpoint>) -> Result<Self, Failure> {
-        Self::over(config, endpoint.cloned().map(IrohConnector::new))
+        Self::over(config, endpoint, IrohConnector::new)
     }
 
     /// Same as [`new`](Self::new), for an endpoint that was created with `network`.
@@ -41,11 +43,16 @@ impl Dialler {
         endpoint: Option<&Endpoint>,
         network: &NetworkConfig,
     ) -> Result<Self, Failure> {
-        let connector = |it: &Endpoint| IrohConnector::new(it.clone()).network(network.clone());
-        Self::over(config, endpoint.map(connector))
+        let connector = |it| IrohConnector::new(it).network(network.clone());
+        Self::over(config, endpoint, connector)
     }
 
-    fn over(config: &NodeConfig, iroh: Option<IrohConnector>) -> Result<Self, Failure> {
+    fn over(
+        config: &NodeConfig,
+        endpoint: Option<&Endpoint>,
+        connector: impl FnOnce(Endpoint) -> IrohConnector,
+    ) -> Result<Self, Failure> {
+        let iroh = endpoint.cloned().map(connector);
         let tls = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
         let mut grpc = None;
         if let Some(tls) = tls
@@ -61,6 +68,7 @@ impl Dialler {
             iroh: iroh.map(|it| (it.clone(), Pool::new(it))),
             grpc: grpc.map(|it| (it.clone(), Pool::new(it))),
             preference: Migration::default(),
+            endpoint: endpoint.cloned(),
         })
     }
 
@@ -108,6 +116,35 @@ impl Dialler {
         if let Some(((connector, _), peer)) = self.iroh.as_ref().zip(member.iroh_peer()) {
             let _ = connector.dial(peer).await;
         }
+    }
+
+    /// Checks that a member, which may be this node, proves its key at its address for iroh. With
+    /// relays, that address is only a hint.
+    ///
+    /// The endpoint of the node cannot dial itself, and would also use other paths that it knows.
+    pub(crate) async fn check_iroh_address(
+        &self,
+        member: &MemberSettings,
+        within: Duration,
+    ) -> Result<()> {
+        let has_relay = self
+            .endpoint
+            .as_ref()
+            .is_some_and(|it| it.addr().relay_urls().next().is_some());
+        let Some(address) = member.iroh.filter(|_| !has_relay) else {
+            return Ok(());
+        };
+        let endpoint = NetworkConfig::new().endpoint().bind().await;
+        let endpoint = endpoint.map_err(|error| Status::internal(error.to_string()))?;
+        let peer = EndpointAddr::new(member.key).with_ip_addr(address);
+        let is_proved = matches!(
+            timeout(within, endpoint.connect(peer, ALPN)).await,
+            Ok(Ok(_))
+        );
+        endpoint.close().await;
+        is_proved
+            .then_some(())
+            .ok_or_else(|| Status::unavailable(format!("no node with its key at {address}")))
     }
 
     /// Returns a channel that uses only one transport.

@@ -2,7 +2,7 @@
 
 use std::{
     fmt, fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -31,7 +31,7 @@ use blixard_services::{
     vm::{Qemu, VmHost},
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use tokio::time::sleep;
+use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     admission::{Admission, REPLACES, Record},
@@ -45,7 +45,7 @@ use super::{
 };
 use crate::{
     archive::{
-        self,
+        self, fingerprints,
         provide::{self, Provided},
     },
     certificates::authority::KEY_FILE,
@@ -61,6 +61,7 @@ use crate::{
 pub struct ClusterHost {
     parts: Arc<Parts>,
     guard: Option<Arc<Guard>>,
+    images: Option<Arc<Path>>,
     /// Key of the client for which this clone performs a call, if it is known.
     caller: Option<String>,
     departure: Departure,
@@ -99,6 +100,7 @@ impl ClusterHost {
         Self {
             parts: Arc::new(parts),
             guard: None,
+            images: None,
             caller: None,
             departure: Departure::default(),
         }
@@ -113,6 +115,12 @@ impl ClusterHost {
         F: Future<Output = Result<()>> + Send + 'static,
     {
         self.guard = Some(Arc::new(move |id, how| Box::pin(guard(id, how))));
+        self
+    }
+
+    /// Sets the folder with the disks whose fingerprints a backup contains.
+    pub(crate) fn images(mut self, folder: Option<&Path>) -> Self {
+        self.images = folder.map(Arc::from);
         self
     }
 
@@ -691,16 +699,27 @@ impl ClusterHost {
         let next = NEXT.fetch_add(1, Ordering::Relaxed);
         let copy = self.parts.copies.join(next.to_string());
         let copied = machines.back_up(&copy).await;
-        let files = copied.and_then(|copied| {
-            let files = Provided::folder(&copy).map_err(|error| {
-                Status::data_loss(format!("the copy of the machines cannot be read: {error}"))
-            })?;
-            Ok((copied, files))
+        let (images, copies) = (self.images.clone(), self.parts.copies.clone());
+        let opened = spawn_blocking(move || {
+            let files = copied.and_then(|copied| {
+                let noted = images.map_or(Ok(()), |it| fingerprints::write(&copy, &it));
+                let files = noted
+                    .and_then(|()| Provided::folder(&copy))
+                    .map_err(|error| {
+                        Status::data_loss(format!(
+                            "the copy of the machines cannot be read: {error}"
+                        ))
+                    })?;
+                Ok((copied, files))
+            });
+            // Both fail if nothing was copied, and the second one also during another backup.
+            let _ = fs::remove_dir_all(&copy);
+            let _ = fs::remove_dir(copies);
+            files
         });
-        // Both fail if nothing was copied, and the second one also during another backup.
-        let _ = fs::remove_dir_all(&copy);
-        let _ = fs::remove_dir(&self.parts.copies);
-        let (copied, files) = files?;
+        let (copied, files) = opened
+            .await
+            .map_err(|error| Status::internal(error.to_string()))??;
         let outside = copied.files.iter().map(|file| {
             format!("the disk {file} is not in the backup, because it is in the folder of images: copy it while its machine is stopped")
         });

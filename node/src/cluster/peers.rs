@@ -70,7 +70,7 @@ pub fn response(
     }
 }
 
-fn member(id: u64, info: &MemberInfo) -> Member {
+pub(crate) fn member(id: u64, info: &MemberInfo) -> Member {
     Member {
         id,
         key: field(info, "key"),

@@ -321,6 +321,11 @@ impl NodeConfig {
         folder.unwrap_or(&self.node.data).to_owned()
     }
 
+    /// Returns the entry of this node in `[[members]]`.
+    pub(crate) fn own_member(&self) -> Option<&MemberSettings> {
+        self.members.iter().find(|it| it.id == self.node.id)
+    }
+
     /// Returns the file with the secret key of the node.
     pub(crate) fn key_file(&self) -> Option<&Path> {
         let tls = self

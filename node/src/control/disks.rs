@@ -27,7 +27,7 @@ pub(super) async fn restore_machine(
     let saved = first
         .ok_or_else(|| Status::invalid_argument("the first part must describe the machine"))?;
     let name = &saved.vm.name;
-    let known = registry::machines(shared, Some(name)).await?;
+    let known = registry::shown(shared, Some(name)).await?;
     if known
         .iter()
         .any(|it| it.fate == Fate::Lost && it.vm.uuid != saved.vm.uuid)
@@ -92,11 +92,16 @@ async fn receive(
     mut first: Option<DiskPart>,
     mut parts: Streaming<DiskPart>,
 ) -> Result<BTreeSet<String>> {
-    let mut files = BTreeSet::new();
+    let (mut files, mut machine) = (BTreeSet::new(), None);
     while let Some(part) = match first.take() {
         None => parts.next().await.transpose()?,
         first => first,
     } {
+        if *machine.get_or_insert_with(|| part.machine.clone()) != part.machine {
+            return Err(Status::invalid_argument(
+                "all parts must belong to one machine",
+            ));
+        }
         let stem = part.file.strip_suffix(".qcow2");
         if !stem.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')) {
             return Err(Status::invalid_argument(format!(

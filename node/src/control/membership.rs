@@ -1,6 +1,6 @@
 //! Changes the address of a member.
 
-use blixard_rpc::{Result, Status, runner::Transport, transport::grpc::GrpcPeer};
+use blixard_rpc::{Channel, Result, Status, runner::Transport, transport::grpc::GrpcPeer};
 
 use super::{
     api::{Control as _, ControlClient, needs_upgrade},
@@ -32,12 +32,24 @@ pub(super) async fn set_address(
             format!("node {node} needs an upgrade; nothing was changed")
         } else {
             format!(
-                "node {node} does not answer at the new address: start it there first; nothing was changed ({})",
+                "node {node} does not answer at the new address: start it there first, after `blixard node repair addresses` on its host; if only UDP is blocked, use --grpc alone; nothing was changed ({})",
                 status.message()
             )
         })
     };
     let dialler = shared.directory.dialler();
+    let patience = 5 * shared.replica.patience();
+    // Behind NAT, a node may not reach its own address. Its file then vouches for the address.
+    let own = shared
+        .directory
+        .configured(node)
+        .filter(|_| node == shared.id);
+    if !iroh.is_empty() && own.is_none_or(|it| it.iroh != member.iroh) {
+        dialler
+            .check_iroh_address(&member, patience)
+            .await
+            .map_err(refused)?;
+    }
     if !grpc.is_empty() {
         let host = grpc
             .parse::<GrpcPeer>()?
@@ -48,24 +60,30 @@ pub(super) async fn set_address(
             certify(host)?;
         } else {
             // gRPC refuses the new name until then.
-            let channel = dialler
-                .connect_over(&member, Transport::Iroh)
-                .or_else(|_| shared.directory.channel(node))?;
-            ControlClient::new(channel)
-                .with(5 * shared.replica.patience())
-                .certify(host)
+            let ask = |channel: Result<Channel>| async {
+                ControlClient::new(channel?)
+                    .with(patience)
+                    .certify(host.clone())
+                    .await
+            };
+            if ask(dialler.connect_over(&member, Transport::Iroh))
                 .await
-                .map_err(refused)?;
+                .is_err()
+            {
+                ask(shared.directory.channel(node)).await.map_err(refused)?;
+            }
         }
     }
-    for (transport, address) in [(Transport::Iroh, &iroh), (Transport::Grpc, &grpc)] {
-        if node != shared.id && !address.is_empty() {
+    for (transport, is_called) in [
+        (Transport::Iroh, !iroh.is_empty() && node != shared.id),
+        (
+            Transport::Grpc,
+            !grpc.is_empty() && own.is_none_or(|it| it.grpc != member.grpc),
+        ),
+    ] {
+        if is_called {
             let client = ControlClient::new(dialler.connect_over(&member, transport)?);
-            client
-                .with(5 * shared.replica.patience())
-                .leader()
-                .await
-                .map_err(refused)?;
+            client.with(patience).leader().await.map_err(refused)?;
         }
     }
     membership.relocate(node, member.info()).await

@@ -319,16 +319,11 @@ pub(super) async fn probe(shared: &Shared, during: Duration) -> Vec<Contact> {
         shared.replica.patience(),
     );
     let mut probes = Vec::new();
-    for member in shared
-        .directory
-        .members()
-        .iter()
-        .filter(|it| it.id != shared.id)
-    {
+    for member in shared.others() {
         for transport in Transport::ALL {
             let (node, channel) = (
                 member.id,
-                shared.directory.dialler().connect_over(member, transport),
+                shared.directory.dialler().connect_over(&member, transport),
             );
             let measured = async move {
                 let (client, mut times) = (ControlClient::new(channel?), Vec::new());

@@ -264,16 +264,16 @@ where
             .map(drop)
     }
 
-    /// Makes this member call another one at the addresses in `to`, or at the recorded ones again.
+    /// Makes this member call another one at the addresses in `to`.
     ///
     /// This needs no leader, and so helps after the addresses of a majority have changed. The member
     /// must prove its recorded key there. The effect ends when the recorded addresses change, as they
     /// do with [`relocate`](Self::relocate), or when this member restarts.
-    pub fn redirect(&self, id: MemberId, to: Option<MemberInfo>) {
+    pub fn redirect(&self, id: MemberId, to: MemberInfo) {
         let recorded = self.members().remove(&id).map(|it| it.info);
         self.redirected.send_modify(|all| {
             all.remove(&id);
-            all.extend(recorded.zip(to).map(|it| (id, it)));
+            all.extend(recorded.map(|from| (id, (from, to))));
         });
     }
 

@@ -4,14 +4,16 @@ use std::time::Instant;
 
 use blixard_harness::{lab, tools::installed};
 use blixard_node::{
+    control::{Control as _, ControlClient},
     replica::api::{Node as _, NodeClient},
     status::Admin,
 };
+use blixard_rpc::Context;
 use blixard_services::cluster::{ClusterAdmin as _, ClusterAdminClient};
 
 use super::{
     manual,
-    site::{CREATE, Site, cut, hide, reconnect, set_address},
+    site::{CREATE, FIRST_KEY, Site, cut, hide, reconnect, set_address},
 };
 use crate::user::User;
 
@@ -112,6 +114,13 @@ async fn the_cluster_guards_a_host_that_only_the_administrator_misses() {
     )
     .await;
     site.until("blixard member lead 1").await;
+    // The leader knows a path that works.
+    site.says(
+        "member address 3 --iroh 10.42.2.2:7400",
+        1,
+        "does not answer",
+    )
+    .await;
     hide(3);
     site.says("member lost 3", 1, "node 3 answers").await;
     // Now only node 2 reaches it.
@@ -139,8 +148,6 @@ async fn a_restore_overwrites_nothing_and_attaches_only_chosen_files() {
         "of the machine mail",
     )
     .await;
-    site.ok("blixard node init other 1 && touch other/images/disk.raw")
-        .await;
     site.ok("blixard node backup c/admin backup.tar").await;
     let [beside, delete, back] = manual("restore");
     site.says(back, 1, "no machine was overwritten").await;
@@ -179,9 +186,14 @@ async fn a_restore_overwrites_nothing_and_attaches_only_chosen_files() {
     .await;
 
     let restore = "node restore backup.tar other/node-1.toml --machines-only";
+    site.ok("blixard node init other 1 && echo other >other/images/disk.raw && truncate -s 1M other/images/disk.raw").await;
     site.says(restore, 1, "another host").await;
-    site.ok(&format!("rm other/images/disk.raw && blixard {restore}"))
+    for remedy in ["rm", "cp c/node-1/images/disk.raw"] {
+        site.ok(&format!(
+            "{remedy} other/images/disk.raw && blixard {restore} && rm -r other/1/data"
+        ))
         .await;
+    }
 }
 
 #[tokio::test]
@@ -251,6 +263,30 @@ async fn a_leader_with_a_full_disk_yields() {
 }
 
 #[tokio::test]
+async fn a_leader_with_a_hung_disk_yields() {
+    if !installed("strace") {
+        return;
+    }
+    let Some(site) = Site::new(3).await else {
+        return;
+    };
+    let pid = site.nodes[&1].child.id().unwrap();
+    let mut hang = site.spawn(&format!(
+        "strace -o /dev/null -e inject=fsync,fdatasync:delay_enter=100s -p $(grep -l raft-log /proc/{pid}/task/*/comm | cut -d/ -f5) 2>&1"
+    ));
+    assert!(hang.line().await.contains("attached"));
+    let began = Instant::now();
+    site.until("timeout 3 blixard kv put a 1 -n 2 && grep yields 1.log")
+        .await;
+    assert!(began.elapsed().as_secs() < 30, "{:?}", began.elapsed());
+    site.until("! blixard node status >status && grep '^1 .*disk' status")
+        .await;
+    hang.child.kill().await.unwrap();
+    site.until("blixard node status && blixard member lead 1")
+        .await;
+}
+
+#[tokio::test]
 async fn a_lost_majority_stops_its_machines_and_its_writes() {
     let Some(mut site) = Site::new(3).await else {
         return;
@@ -279,8 +315,7 @@ async fn a_cluster_survives_new_addresses_and_the_loss_of_its_administrator() {
     let Some(mut site) = Site::new(3).await else {
         return;
     };
-    let key = "$(grep -B1 '\"admin\"' c/node-1/peers.toml | grep -om1 '[0-9a-f]\\{64\\}')";
-    site.says(&format!("member rm {key}"), 1, "last administrator")
+    site.says(&format!("member rm {FIRST_KEY}"), 1, "last administrator")
         .await;
     let hosts = "1=10.42.1.9 2=10.42.2.9 3=10.42.3.9";
     for id in 1..=3 {
@@ -311,7 +346,7 @@ async fn a_cluster_survives_new_addresses_and_the_loss_of_its_administrator() {
     site.up(2).await;
     site.until("blixard node status && blixard kv put a 1 -n 3")
         .await;
-    site.says(&format!("member rm {key}"), 0, "was removed")
+    site.says(&format!("member rm {FIRST_KEY}"), 0, "was removed")
         .await;
 }
 
@@ -362,6 +397,20 @@ async fn a_single_node_keeps_an_address_that_works() {
     };
     let address = "member address 1 --host 10.42.1.9";
     site.says(address, 1, "nothing was changed").await;
+    let admin = Admin::of(&site.path("c/admin")).await.unwrap();
+    let (node, cx) = (
+        ControlClient::new(admin.channels[&1].clone()),
+        Context::background(),
+    );
+    let set = |iroh: &str, grpc: &str| node.set_address(&cx, 1, iroh.into(), grpc.into());
+    let (iroh, grpc) = tokio::join!(set("10.42.1.2:9", ""), set("", "https://10.42.1.2:9"));
+    for refusal in [iroh.unwrap_err(), grpc.unwrap_err()] {
+        assert!(refusal.message().contains("does not answer"), "{refusal}");
+    }
+    // The URL differs from that in the node's file, so the node calls itself.
+    set("10.42.1.2:7400", "https://10.42.1.2:7400/")
+        .await
+        .unwrap();
     site.kill(1).await;
     set_address(1, 9);
     site.ok("sed -i s/10.42.1.2/10.42.1.9/g c/node-1/node.toml c/admin/members")
@@ -403,4 +452,6 @@ async fn the_remedy_for_failed_udp_ends_on_grpc() {
     .await;
     site.until("! blixard transport status | grep pinned").await;
     site.ok("blixard kv put a 2").await;
+    site.until("blixard member address 2 --grpc https://10.42.2.2:7400")
+        .await;
 }

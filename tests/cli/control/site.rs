@@ -13,6 +13,9 @@ use super::Cluster;
 use crate::user::User;
 
 pub(super) const CREATE: &str = "vm create --kernel nano.elf --memory 32M";
+/// Prints the key of the administrator that `node init` has created.
+pub(super) const FIRST_KEY: &str =
+    "$(grep -B1 '\"admin\"' c/node-1/peers.toml | grep -om1 '[0-9a-f]\\{64\\}')";
 
 /// Host N has the address 10.42.N.2. The administrator works on the router between the hosts.
 pub(super) struct Site(Cluster);
@@ -56,11 +59,16 @@ impl Site {
         Some(site)
     }
 
-    /// Kills the node, if it runs, and its machines.
-    pub(super) async fn power_off(&mut self, id: u64) {
+    /// Kills the node, if it runs.
+    pub(super) async fn stop(&mut self, id: u64) {
         if self.nodes.contains_key(&id) {
             self.kill(id).await;
         }
+    }
+
+    /// Kills the node and its machines.
+    pub(super) async fn power_off(&mut self, id: u64) {
+        self.stop(id).await;
         self.until(&format!("! ip netns pids h{id} | xargs kill -KILL"))
             .await;
     }

@@ -169,11 +169,9 @@ impl Cluster {
             }
         }
         files.retain(|path, _| {
-            !path
-                .file_name()
-                .unwrap()
-                .to_string_lossy()
-                .starts_with("secret.")
+            let name = path.file_name().unwrap().to_string_lossy();
+            let name = name.replace(char::is_numeric, "");
+            name != "secret.folder" && name != "secret..new"
         });
         files
     }

@@ -129,7 +129,7 @@ fn of_node(file: &Path, hosts: &Hosts) -> Result<(), Failure> {
 
 /// Moves the sockets that are bound to the node's old address, or to one that the host has lost.
 fn listen_at(document: &mut DocumentMut, config: &NodeConfig, host: &Host) {
-    let me = config.members.iter().find(|it| it.id == config.node.id);
+    let me = config.own_member();
     let old = me.and_then(|it| it.iroh).map(|it| it.ip());
     for (section, key) in [("iroh", "bind"), ("grpc", "listen"), ("node", "metrics")] {
         let bound = document

@@ -6,12 +6,11 @@ use std::{
     path::Path,
 };
 
-use blixard_services::cluster::Member;
 use toml_edit::{Array, DocumentMut, table, value};
 
 use super::{
     super::files::{write_members, write_relays},
-    edit::{beside, load, recorded_members, replace},
+    edit::{load, recorded_members, replace},
 };
 use crate::{
     Failure,
@@ -19,10 +18,10 @@ use crate::{
         self,
         authority::{Authority, CERTIFICATE_FILE, CLIENT_VALIDITY},
     },
-    cluster::gate::Gate,
+    cluster::{gate::Gate, peers},
     config::{MemberSettings, NodeConfig},
     control::repaired_name,
-    durable,
+    durable::{self, beside},
     layout::Layout,
     relays::Relays,
 };
@@ -82,24 +81,16 @@ fn create(config: &NodeConfig, folder: &Path) -> Result<(), Failure> {
     let mut members = recorded_members(config).unwrap_or_default();
     members.retain(|it| it.id != config.node.id);
     members.extend(own_address(config));
-    let members = members.into_iter().map(|it| Member {
-        id: it.id,
-        key: it.key.to_string(),
-        iroh: it.iroh.map(|it| it.to_string()).unwrap_or_default(),
-        grpc: it.grpc.unwrap_or_default(),
-        ..Member::default()
-    });
+    let members = members
+        .into_iter()
+        .map(|it| peers::member(it.id, &it.info()));
     write_members(folder, &Vec::from_iter(members))?;
     Ok(())
 }
 
 /// Returns this node with the address on which it listens, because its entry may be outdated.
 fn own_address(config: &NodeConfig) -> Option<MemberSettings> {
-    let mut own = config
-        .members
-        .iter()
-        .find(|it| it.id == config.node.id)?
-        .clone();
+    let mut own = config.own_member()?.clone();
     if let Some(mut bound) = config.runner.iroh.bind {
         let is_local = |it: &SocketAddr| UdpSocket::bind((it.ip(), 0)).is_ok();
         if bound.ip().is_unspecified() {

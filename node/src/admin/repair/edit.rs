@@ -1,17 +1,13 @@
 //! Reads the members of a node, and replaces files without losing their old content.
 
-use std::{
-    fs, io,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-};
+use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 
 use blixard_raft_transport::openraft::{MemberInfo, recover};
 
 use crate::{
     Failure,
     config::{MemberSettings, NodeConfig},
-    durable,
+    durable::{self, beside},
     replica::Kv,
 };
 
@@ -89,10 +85,4 @@ fn copy_access(from: &Path, to: &Path) -> io::Result<()> {
     let old = fs::metadata(from)?;
     std::os::unix::fs::chown(to, Some(old.uid()), Some(old.gid()))?;
     fs::set_permissions(to, old.permissions())
-}
-
-pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(suffix);
-    path.with_file_name(name)
 }

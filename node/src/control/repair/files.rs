@@ -49,7 +49,7 @@ async fn find(shared: &Shared, used: MemberSettings) -> Option<()> {
             && answers(shared, other, over).await == Some(true)
         {
             tracing::warn!(kind = "member", member = id, iroh = ?other.iroh, grpc = ?other.grpc, "a member answers at another address");
-            membership.redirect(id, Some(other.info()));
+            membership.redirect(id, other.info());
             break;
         }
     }

@@ -25,11 +25,7 @@ pub(crate) struct OwnFolder {
 
 impl OwnFolder {
     pub(crate) fn open(shared: Shared, config: &NodeConfig) -> Self {
-        let file = config.key_file().map(|key| {
-            let mut name = key.as_os_str().to_owned();
-            name.push(".folder");
-            PathBuf::from(name)
-        });
+        let file = config.key_file().map(|key| durable::beside(key, ".folder"));
         let noted = file.as_ref().and_then(|it| fs::read_to_string(it).ok());
         let noted = Mutex::new(noted.map(|it| it.trim().to_owned()));
         Self {

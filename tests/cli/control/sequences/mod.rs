@@ -3,6 +3,8 @@
 //! Any command may fail. The test follows the results, and checks after each step that no machine and
 //! no data was lost. A seed fixes the steps, unless the timing of the nodes changes a result.
 
+mod offline;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
@@ -22,7 +24,7 @@ async fn random_repairs_lose_nothing() {
     let seed = if env::var_os("BLIXARD_SEED").is_some() {
         Seed::of_this_run()
     } else {
-        Seed::new(1)
+        Seed::new(2)
     };
     let mut run = Sequence {
         site,
@@ -31,8 +33,13 @@ async fn random_repairs_lose_nothing() {
         faults: Faults::default(),
     };
     run.prepare().await;
-    for _ in 0..STEPS {
-        run.step().await;
+    let disaster = run.seed.below(STEPS / 2);
+    for step in 0..STEPS {
+        if step == disaster {
+            run.disaster().await;
+        } else {
+            run.step().await;
+        }
         run.check().await;
     }
     run.heal().await;
@@ -59,6 +66,12 @@ struct Model {
     saved: BTreeMap<String, u8>,
     listed: Vec<Value>,
     last_command: String,
+    /// Names of the administrators that repairs have created, and of their folders.
+    administrators: Vec<String>,
+    /// Printed commands that the operator has not run yet.
+    advice: Vec<String>,
+    /// Nodes without which `node recover` has continued.
+    abandoned: BTreeSet<u64>,
 }
 
 #[derive(Default)]
@@ -135,6 +148,7 @@ impl Sequence {
             27 => return self.back_up().await,
             28 => return self.interrupt_move(name, node, other).await,
             29 => return self.add_administrator(node).await,
+            30 => return self.remove_administrator().await,
             33 if self.faults.count < 2 => return self.fault(node).await,
             _ => return self.heal().await,
         };
@@ -228,20 +242,6 @@ impl Sequence {
         }
     }
 
-    /// Creates an administrator on a host, and restarts its node.
-    async fn add_administrator(&mut self, id: u64) {
-        self.site
-            .ok(&format!(
-                "rm -rf new && cd c/node-{id} && blixard node repair admin node.toml ../../new"
-            ))
-            .await;
-        if self.site.nodes.contains_key(&id) {
-            self.site.kill(id).await;
-        }
-        self.site.up(id).await;
-        self.attempt("member ls -C new").await;
-    }
-
     async fn fault(&mut self, id: u64) {
         let kind = ["kill", "power", "cut", "isolate", "hide", "fill", "unmount"]
             [self.seed.below(7) as usize];
@@ -313,6 +313,17 @@ impl Sequence {
             .until("blixard member ls >list && grep leader list")
             .await;
         for id in 1..=3 {
+            if self.model.abandoned.remove(&id)
+                && self
+                    .site
+                    .run(&format!("grep -E '^{id} +(voter|leader)' list"))
+                    .await
+                    .0
+                    != 0
+            {
+                self.rejoin(id).await;
+                continue;
+            }
             let folder = self.noted_folder(id);
             self.site
                 .until(&format!(
@@ -323,10 +334,13 @@ impl Sequence {
                 ))
                 .await;
         }
+        for command in std::mem::take(&mut self.model.advice) {
+            self.site.until(&command).await;
+        }
         self.site
             .until("blixard node status >list && [ $(grep -c . list) = 4 ]")
             .await;
-        self.site.until(&format!("blixard {CREATE} last && blixard vm ls >list && ! grep ' migrating \\|not answer$' list")).await;
+        self.site.until(&format!("blixard {CREATE} last && blixard vm delete last && blixard vm ls >list && ! grep ' migrating \\|not answer$' list")).await;
     }
 
     async fn check(&mut self) {
@@ -447,4 +461,4 @@ fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
 }
 
-const STEPS: usize = 12;
+const STEPS: u64 = 12;
