@@ -57,7 +57,7 @@ async fn set_with(
         }
     }
     // A single node may reach itself at an address that its clients cannot use.
-    if members.len() == 1 && !answers_at(folder, &member).await {
+    if members.len() == 1 && !answers_at(folder, &member, admin.distance().await).await {
         return Err(format!("node {id} does not answer at the new address: start it there first; nothing was changed").into());
     }
     let cx = Context::background();

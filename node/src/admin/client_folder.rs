@@ -73,7 +73,7 @@ impl Admin {
     }
 
     /// Writes a trusted list to the folder, and returns whether the folder has changed. A member keeps
-    /// its address if it answers only there, because the cluster may not know yet that it has moved.
+    /// its address until it answers at the listed one, which may be older than a repair of the folder.
     pub(super) async fn save(&self, folder: &Path, list: &ListResponse) -> io::Result<bool> {
         if !self.trusts(list).await {
             return Ok(false);
@@ -84,8 +84,7 @@ impl Admin {
                 .iter()
                 .find(|it| it.key == new.key && (&it.iroh, &it.grpc) != (&new.iroh, &new.grpc));
             if let Some(old) = old
-                && !answers_at(folder, new).await
-                && self.answers(old.id).await
+                && !answers_at(folder, new, self.distance().await).await
             {
                 (new.iroh, new.grpc) = (old.iroh.clone(), old.grpc.clone());
             }
@@ -109,12 +108,12 @@ impl Admin {
 }
 
 /// Returns whether a member answers at these addresses. A new endpoint knows no other path to it.
-pub(super) async fn answers_at(folder: &Path, member: &Member) -> bool {
+pub(super) async fn answers_at(folder: &Path, member: &Member, distance: Duration) -> bool {
     let layout = Layout::with_members(folder, listed(std::slice::from_ref(member)));
     let Ok(admin) = Admin::with_layout(MigrationStrategy::default(), &layout).await else {
         return false;
     };
-    let answers = timeout(ADDRESS_PATIENCE, admin.answers(member.id)).await;
+    let answers = timeout(ADDRESS_PATIENCE + 2 * distance, admin.answers(member.id)).await;
     let _ = timeout(CLOSE_PATIENCE, admin.close()).await;
     answers.unwrap_or_default()
 }

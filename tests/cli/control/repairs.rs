@@ -332,6 +332,11 @@ async fn a_cluster_survives_new_addresses_and_the_loss_of_its_administrator() {
     let advice = site
         .ok(&format!("blixard node repair addresses c/admin {hosts}"))
         .await;
+    // The cluster still lists the old address of a node that does not answer.
+    site.kill(3).await;
+    site.until("blixard member ls | grep leader").await;
+    site.ok("grep 10.42.3.9 c/admin/members").await;
+    site.up(3).await;
     for line in advice.lines().filter(|it| it.starts_with("  blixard")) {
         site.until(line).await;
     }
