@@ -8,6 +8,7 @@ use std::{
     io,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
+    time::Instant,
 };
 
 use blixard_rpc::{Result, Status, observe::LogLimiter, status::OneLine};
@@ -69,6 +70,8 @@ struct FolderState {
     expected: Mutex<Option<StoreId>>,
     /// Space on the disk of the folder, if its log is known.
     space: OnceLock<Space>,
+    /// Time of the latest request that was meant for this folder.
+    addressed_at: Mutex<Option<Instant>>,
     ask: OnceLock<AskMember>,
     electorate: OnceLock<Electorate>,
     lost_line: LogLimiter<60>,
@@ -141,6 +144,7 @@ impl Folder {
             followed: Mutex::default(),
             expected: Mutex::default(),
             space: OnceLock::new(),
+            addressed_at: Mutex::default(),
             ask: OnceLock::new(),
             electorate: OnceLock::new(),
             lost_line: LogLimiter::new(),
@@ -180,17 +184,22 @@ impl Folder {
         };
         if expected == self.0.id {
             *lock(&self.0.expected) = None;
+            *lock(&self.0.addressed_at) = Some(Instant::now());
             return Ok(());
         }
-        *lock(&self.0.expected) = Some(expected);
         let problem = self.lost(me, expected);
+        // Members from before a recovery call with an outdated id, beside the current leader.
+        if lock(&self.0.addressed_at).is_some_and(|at| at.elapsed() < ADDRESSED_FOR) {
+            return Err(Status::failed_precondition(problem));
+        }
+        *lock(&self.0.expected) = Some(expected);
         if self.0.lost_line.permit().is_some() {
             tracing::error!("{}", OneLine(&problem));
         }
         Err(Status::failed_precondition(problem))
     }
 
-    /// Returns whether the latest request of another member was meant for another folder.
+    /// Returns whether the latest requests of other members were meant for another folder.
     #[must_use]
     pub fn is_unexpected(&self) -> bool {
         lock(&self.0.expected).is_some()
@@ -417,6 +426,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Time for which a request for this folder outweighs requests for another one.
+const ADDRESSED_FOR: Duration = Duration::from_secs(2);
+
 #[cfg(test)]
 mod tests {
     use std::{
@@ -528,5 +540,7 @@ mod tests {
         }
         folder.check(2, Some([1; 16].into())).unwrap();
         assert_eq!(folder.problem(2), None);
+        folder.check(2, Some([9; 16].into())).unwrap_err();
+        assert_eq!(folder.problem(2), None, "an outdated member was believed");
     }
 }
