@@ -7,8 +7,7 @@ use std::{
     future::Future,
     io,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-    time::Duration,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use blixard_rpc::{Result, Status, observe::LogLimiter, status::OneLine};
