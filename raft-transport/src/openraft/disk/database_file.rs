@@ -123,12 +123,16 @@ impl StorageBackend for DatabaseFile {
             Change::Length(length) => Some(*length),
             _ => None,
         });
-        length.next().map_or_else(|| self.0.file.len(), Ok)
+        let of_file = || self.0.space.watch(&self.0.path, || self.0.file.len());
+        length.next().map_or_else(of_file, Ok)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let Some(changes) = self.changes() else {
-            return self.0.file.read(offset, out);
+            return self
+                .0
+                .space
+                .watch(&self.0.path, || self.0.file.read(offset, out));
         };
         let in_file = self.0.file.len()?.saturating_sub(offset);
         let in_file = usize::try_from(in_file)

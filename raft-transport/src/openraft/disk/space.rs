@@ -1,4 +1,4 @@
-//! [`Space`]: repeats writes that fail because the disk is full, and notices writes that hang.
+//! [`Space`]: repeats writes that fail because the disk is full, and notices a disk that hangs.
 
 use std::{
     io,
@@ -30,7 +30,7 @@ struct Waiting {
     snapshots: usize,
     /// Reason of the last failure.
     reason: String,
-    /// Start and file of each write or sync in progress.
+    /// Start and file of each read, write or sync in progress.
     running: Vec<(Instant, PathBuf)>,
     is_closed: bool,
 }
@@ -47,7 +47,7 @@ impl Space {
             .iter()
             .find(|it| it.0.elapsed() > MAX_STALL)?;
         Some(format!(
-            "a write to {} hangs for more than {MAX_STALL:?}: check this disk",
+            "an access to {} hangs for more than {MAX_STALL:?}: check this disk",
             path.display()
         ))
     }
@@ -135,7 +135,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Time after which a write counts as hung.
+/// Time after which an access counts as hung.
 const MAX_STALL: Duration = Duration::from_secs(15);
 /// Time between two attempts to write.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
