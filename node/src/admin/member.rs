@@ -63,16 +63,7 @@ pub async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
     let id = member.id;
     change(folder, async |admin, cluster| {
         introduce(admin, cluster, id).await;
-        let added = cluster.add(member).await;
-        if let Err(status) = &added
-            && status.code() == Code::FailedPrecondition
-            && admin.machines(None).await.is_ok_and(|all| all.iter().any(|it| it.node == id))
-        {
-            return Err(Status::failed_precondition(format!(
-                "{} (to keep the machines of node {id}, remove nothing but `raft` and `revoked` from its data folder)", status.message()
-            )).into());
-        }
-        Ok(match added?.changed {
+        Ok(match cluster.add(member).await?.changed {
             true => format!("node {id} is a member and votes"),
             false => format!("node {id} was a member already"),
         })

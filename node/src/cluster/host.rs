@@ -31,7 +31,7 @@ use blixard_services::{
     vm::{Qemu, VmHost},
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::{sync::broadcast, task::spawn_blocking, time::sleep};
 
 use super::{
     admission::{Admission, REPLACES, Record},
@@ -65,6 +65,8 @@ pub struct ClusterHost {
     /// Key of the client for which this clone performs a call, if it is known.
     caller: Option<String>,
     departure: Departure,
+    /// Ids of nodes that were removed while they were no members.
+    dismissed: broadcast::Sender<u64>,
 }
 
 /// Parts of a node that the cluster service uses.
@@ -103,6 +105,7 @@ impl ClusterHost {
             images: None,
             caller: None,
             departure: Departure::default(),
+            dismissed: broadcast::Sender::new(MAX_UNREAD_REMOVALS),
         }
     }
 
@@ -352,7 +355,7 @@ impl ClusterHost {
             Some(member) if member.key.to_string() == joined.key() => {
                 let is_new = !self.is_voter(id);
                 if is_new {
-                    self.parts.replica.membership().add(id, info).await?;
+                    self.add_to_raft(id, info).await?;
                 }
                 is_new
             }
@@ -363,7 +366,7 @@ impl ClusterHost {
             }
             Some(_) => return Err(peers::in_use(id)),
             None => {
-                self.parts.replica.membership().add(id, info).await?;
+                self.add_to_raft(id, info).await?;
                 true
             }
         };
@@ -394,13 +397,25 @@ impl ClusterHost {
     /// Adds a node. If the caller describes the node, it needs no token. Such a node gets its role
     /// after it has become a voter, so that a failed call grants nothing.
     async fn add_member(&self, new: &NewMember) -> Result<bool> {
+        let mut dismissed = self.dismissed.subscribe();
         let admission = self.parts.admissions.current().await?;
         let id = new.id;
         let Some(node) = self.without_token(new, &admission)? else {
             return self.enter(id).await;
         };
         let (membership, is_new) = (self.parts.replica.membership(), !self.is_voter(id));
-        if let Err(status) = membership.add(id, peers::info(&node)).await {
+        let is_dismissed = async { while dismissed.recv().await.is_ok_and(|it| it != id) {} };
+        let added = tokio::select! {
+            added = self.add_to_raft(id, peers::info(&node)) => added,
+            // The operation outlives its caller, and must not undo a later command.
+            () = is_dismissed => {
+                // Waits for a change of the members that was just proposed.
+                self.parts.admissions.current().await?;
+                membership.remove(id).await?;
+                return Err(removed_meanwhile(id));
+            }
+        };
+        if let Err(status) = added {
             // A learner would receive the data of the cluster. `ABORTED` means that another call
             // may still be adding it.
             if admission.is_removed(node.key())
@@ -418,6 +433,22 @@ impl ClusterHost {
             Ok(is_new)
         });
         granted.await
+    }
+
+    async fn add_to_raft(&self, id: u64, info: MemberInfo) -> Result<()> {
+        match self.parts.replica.membership().add(id, info).await {
+            // On the leader, this code means that the data of the new member is unsuitable.
+            Err(status)
+                if status.code() == Code::FailedPrecondition
+                    && self.leader() == Some(self.id()) =>
+            {
+                Err(Status::failed_precondition(format!(
+                    "{} (if node {id} has machines, remove only `raft` and `revoked` from its data folder)",
+                    status.message()
+                )))
+            }
+            added => added,
+        }
     }
 
     /// Returns the record for a node that `Add` has to admit, or `None` if there is no such node.
@@ -486,6 +517,9 @@ impl ClusterHost {
             // Only the file of the node that leaves may list the caller.
             self.check_administered(&admission, None)?;
             self.parts.replica.membership().remove(id).await?;
+        } else {
+            // Fails if no node is being added.
+            let _ = self.dismissed.send(id);
         }
         let changed = self.parts.admissions.change(|admission| {
             let mut keys = admission.keys_of_node(id);
@@ -990,6 +1024,8 @@ const CALLER: &str = "blixard-caller";
 const CALLER_REMOVED: &str = "the cluster has removed the key of the caller";
 /// Maximum time to wait for a new leader.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
+/// Number of removals by which a waiting `Add` may lag. It then counts as removed itself.
+const MAX_UNREAD_REMOVALS: usize = 64;
 /// Maximum duration of an operation on the leader. A new member receives all data of the cluster in this time, or continues in a further
 /// call.
 const OPERATION_DEADLINE: Duration = Duration::from_secs(60);

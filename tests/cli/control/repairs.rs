@@ -311,6 +311,39 @@ async fn a_lost_majority_stops_its_machines_and_its_writes() {
 }
 
 #[tokio::test]
+async fn a_host_returns_with_its_machines_after_a_recovery() {
+    let Some(mut site) = Site::new(3).await else {
+        return;
+    };
+    let db = site.machine("db", 3, 8).await;
+    for id in 1..=3 {
+        site.kill(id).await;
+    }
+    site.ok("cd c/node-1 && blixard node recover --force node.toml | grep '`raft` and `revoked`'")
+        .await;
+    site.up(1).await;
+    site.ok("rm -rf c/node-3/data/{raft,revoked}").await;
+    site.up(3).await;
+    site.until("blixard member add 3").await;
+    site.until("blixard vm ls | grep 'db .*running'").await;
+    assert_eq!(site.guests(3).await, ["db"]);
+    assert!(site.disk(&db, "read", 8).await);
+}
+
+#[tokio::test]
+async fn a_removal_ends_an_earlier_attempt_to_add_the_node() {
+    let Some(mut site) = Site::new(3).await else {
+        return;
+    };
+    site.ok("blixard member rm 3").await;
+    site.kill(3).await;
+    site.ok("blixard member add 3 2>said & while kill -0 $!; do blixard member rm 3; sleep 0.3; done; cat said; grep 'removed while' said").await;
+    site.up(3).await;
+    site.until("blixard member add 3 | grep 'is a member and votes'")
+        .await;
+}
+
+#[tokio::test]
 async fn a_cluster_survives_new_addresses_and_the_loss_of_its_administrator() {
     let Some(mut site) = Site::new(3).await else {
         return;
