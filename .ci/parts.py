@@ -101,7 +101,7 @@ class Results:
         print(f"== {part}: {verdict} after {seconds} s", flush=True)
 
     def summarize(self, parts: list[str]) -> None:
-        print("\n== summary")
+        print(f"\n== summary; the logs are in {os.path.relpath(self.folder)}")
         skipped: dict[str, str] = {}
         for part in parts:
             if result := self.get(part):

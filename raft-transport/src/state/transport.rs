@@ -590,3 +590,30 @@ const LONGEST_REDIAL_INTERVAL: Duration = Duration::from_secs(8);
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::Failure;
+
+    /// A pool gives such a connection up too, but only after several election timeouts.
+    #[tokio::test(start_paused = true)]
+    async fn a_call_of_a_member_that_is_down_closes_its_silent_connection() {
+        let shared = TransportState::new(TransportConfig::new("orders", 1), Network::new());
+        let peer = PeerState::new(Member::new(2), &shared);
+        peer.update_health(&shared, Class::Election, |health| {
+            health.sent(Instant::now(), 1, 1);
+            health.acked(Instant::now(), Duration::ZERO, 1, 1);
+        });
+        tokio::time::sleep(shared.config.suspect_after).await;
+        let closed_after_contact = || {
+            peer.record_contact(&shared);
+            Purpose::ALL.map(|it| peer.link(it).closed_connections())
+        };
+        assert_eq!(closed_after_contact(), [0, 0]);
+        peer.update_health(&shared, Class::Election, |it| {
+            it.failed(Instant::now(), Failure::Dial)
+        });
+        assert_eq!(closed_after_contact(), [1, 0]);
+    }
+}
