@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::random::random_u64;
+use crate::platform::random_u64;
 
 /// Exponential back-off with jitter. The jitter spreads the attempts of clients that failed at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

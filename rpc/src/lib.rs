@@ -95,6 +95,10 @@
 
 extern crate self as blixard_rpc;
 
+// This module comes first, so that the others can use its macro.
+#[macro_use]
+mod platform;
+
 #[doc(hidden)]
 pub mod codegen;
 mod describe;
@@ -149,7 +153,6 @@ mod key_file;
 mod one_line;
 mod padded;
 mod places;
-mod platform;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod proxy;
 #[cfg_attr(
@@ -157,7 +160,6 @@ mod proxy;
     allow(dead_code, reason = "each transport uses a part")
 )]
 mod quota;
-mod random;
 mod relay;
 mod retry;
 mod size_limits;

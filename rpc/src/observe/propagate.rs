@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::names::{TRACEPARENT, TRACESTATE};
-use crate::{metadata::Metadata, random::random_u64};
+use crate::{metadata::Metadata, platform::random_u64};
 
 /// The trace of a call, in the format of the [W3C Trace Context recommendation](https://www.w3.org/TR/trace-context/): the trace, the
 /// caller's span, and flags.

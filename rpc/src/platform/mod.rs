@@ -7,6 +7,13 @@
 mod browser;
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
 mod native;
+mod random;
+#[cfg(feature = "testing")]
+#[cfg_attr(
+    not(all(feature = "iroh", feature = "grpc")),
+    allow(unused, reason = "each transport uses a part")
+)]
+pub(crate) mod simulated;
 
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 use browser as current;
@@ -15,16 +22,39 @@ use native as current;
 
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use current::Signals;
-pub(crate) use current::{
-    Handle, Instant, JoinSet, Sleep, print_warning, random_seed, sleep, sleep_until, spawn,
-    timeout, timeout_at,
-};
+#[cfg(not(feature = "testing"))]
+pub(crate) use current::{Handle, JoinSet, spawn};
+pub(crate) use current::{Instant, Sleep, print_warning, sleep, sleep_until, timeout, timeout_at};
 #[cfg(feature = "iroh")]
 pub(crate) use current::{
     LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable, system_roots,
     with_sockets,
 };
+#[cfg(any(test, feature = "testing-browser"))]
+pub(crate) use random::SplitMix64;
+pub(crate) use random::random_u64;
+#[cfg(feature = "testing-browser")]
+pub(crate) use random::seed_thread;
+#[cfg(feature = "testing")]
+pub(crate) use simulated::{Handle, JoinSet, spawn};
 
 /// Whether all packets go through the WebSockets of a browser.
 #[cfg(any(feature = "iroh", feature = "testing-browser"))]
 pub(crate) const IS_BROWSER: bool = cfg!(all(target_family = "wasm", target_os = "unknown"));
+
+/// Same as `tokio::select!`, which polls its branches in an order that no seed determines. A simulation
+/// polls them from the top.
+#[cfg(feature = "testing")]
+macro_rules! select {
+    ($($branches:tt)*) => {
+        if $crate::platform::simulated::Process::current().is_some() {
+            tokio::select! { biased; $($branches)* }
+        } else {
+            tokio::select! { $($branches)* }
+        }
+    };
+}
+#[cfg(not(feature = "testing"))]
+macro_rules! select {
+    ($($branches:tt)*) => { tokio::select! { $($branches)* } };
+}

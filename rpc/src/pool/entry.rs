@@ -22,8 +22,8 @@ use crate::{
     connectivity::ChannelState,
     dispatch::{Connect, Dispatch as _},
     explain::no_answer,
+    platform::random_u64,
     platform::{Instant, sleep, sleep_until, spawn, timeout},
-    random::random_u64,
     status::{OneLine, Result, Status},
 };
 
@@ -418,7 +418,7 @@ async fn dial_and_watch<C: Connect>(
     tokio::pin!(closed);
     let mut next_check = after(Instant::now(), config.idle_timeout);
     loop {
-        tokio::select! {
+        select! {
             reason = &mut closed => {
                 tracing::debug!(?peer, attempt, reason = %OneLine(&reason), "the connection takes no new calls");
                 entry.upgrade()?.closed(attempt, reason);

@@ -18,7 +18,7 @@ use crate::{
     connectivity::ChannelState,
     dispatch::{Connect, Dispatch},
     method::ServiceDescriptor,
-    random::random_u64,
+    platform::random_u64,
     retry::Throttle,
     status::{OneLine, Result, Status},
 };

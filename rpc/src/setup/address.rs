@@ -6,6 +6,13 @@ use crate::status::{Result, Status};
 
 /// Returns the address for a text such as `localhost:4919`. Prefers IPv4, which more clients have.
 pub(super) fn resolve(address: &str) -> Result<SocketAddr> {
+    #[cfg(feature = "testing")]
+    if let Some(process) = crate::platform::simulated::Process::current()
+        && let Some(Ok(port)) = address.trim().rsplit_once(':').map(|it| it.1.parse())
+    {
+        // A simulated host has one address.
+        return Ok(SocketAddr::new(process.ip(), port));
+    }
     let found = address.trim().to_socket_addrs().ok();
     found
         .and_then(|all| all.min_by_key(SocketAddr::is_ipv6))

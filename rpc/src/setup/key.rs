@@ -11,7 +11,7 @@ use iroh::SecretKey;
 
 use crate::{
     key_file,
-    random::random_u64,
+    platform::random_u64,
     status::{Result, Status},
 };
 

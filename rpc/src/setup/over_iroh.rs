@@ -1,27 +1,69 @@
 //! The part of [`serve`](super::serve()) that uses iroh: its settings, and its start.
 
+use std::time::Duration;
+
 use tokio_util::sync::CancellationToken;
 
 use super::{
     address::resolve,
-    client::{LocalServer, pooled},
+    client::{Dialler, LocalServer},
     endpoint::{Identity, Lookups, Sockets, bind_when_free},
 };
 use crate::{
     call::Request,
-    dispatch::Channel,
+    dispatch::{BoxFuture, Channel},
     middleware::{Next, from_fn},
     platform::bound_sockets,
-    pool::{Pool, PoolConfig},
     server::Router,
     status::{Result, Status},
     transport::{
         Memory,
         iroh::{
-            Endpoint, EndpointHandle, IrohConnector, IrohServer, NetworkConfig, Reach, ServerHandle,
+            Endpoint, EndpointHandle, EndpointId, IrohConnector, IrohPeer, IrohServer,
+            NetworkConfig, Reach,
         },
     },
 };
+
+#[cfg(feature = "testing")]
+use crate::{
+    platform::{
+        simulated::{Process, Protocol},
+        spawn,
+    },
+    transport::iroh::{EndpointAddr, SimulatedConnector},
+};
+
+/// A server that has started.
+pub(super) struct Started {
+    pub(super) server: IrohServer,
+    pub(super) local: LocalServer,
+    pub(super) listening: Listening,
+    /// Closes the endpoint, after the server has drained.
+    pub(super) close: BoxFuture<'static, ()>,
+}
+
+/// The sockets of a server.
+#[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "only tests have the second variant"
+)]
+pub(super) enum Listening {
+    Endpoint(EndpointHandle, NetworkConfig),
+    #[cfg(feature = "testing")]
+    Simulated(EndpointAddr),
+}
+
+impl Listening {
+    pub(super) fn address(&self) -> IrohPeer {
+        match self {
+            Self::Endpoint(endpoint, network) => network.address(endpoint).into(),
+            #[cfg(feature = "testing")]
+            Self::Simulated(address) => address.clone().into(),
+        }
+    }
+}
 
 /// Settings of iroh.
 pub(super) struct OverIroh {
@@ -59,7 +101,48 @@ impl OverIroh {
         router: &Router,
         gated: Router,
         stop: &CancellationToken,
-    ) -> Result<(ServerHandle, LocalServer)> {
+    ) -> Result<Started> {
+        let local = |key, server: &IrohServer, dialler: Dialler| LocalServer {
+            key,
+            services: in_memory(
+                router.clone().with_shutdown(server.shutdown_signal()),
+                stop.clone(),
+            ),
+            connect_to_self,
+            connect_to_peer: dialler.clone().into_pool(),
+            dialler,
+        };
+        #[cfg(feature = "testing")]
+        if let Some(process) = Process::current().filter(|_| self.endpoint.is_none()) {
+            let key = self.identity.key()?.public();
+            let port = match self.sockets(key)? {
+                Sockets::Port(port) => port,
+                Sockets::Address(address) => address.port(),
+            };
+            let port = process
+                .listen(Protocol::Quic, port, *key.as_bytes())
+                .map_err(|it| Status::unavailable(it.to_string()))?;
+            let liveness = self
+                .network
+                .as_ref()
+                .and_then(|it| it.liveness)
+                .unwrap_or_default();
+            let listening = Listening::Simulated(EndpointAddr::new(key).with_ip_addr(port.address));
+            let server = (self.server)(gated).or_network(self.network);
+            let accepting = spawn(server.clone().accept_simulated(port));
+            let connector = SimulatedConnector {
+                process,
+                key,
+                liveness,
+                offer: None,
+            };
+            return Ok(Started {
+                local: local(key, &server, Dialler::Simulated(connector)),
+                server,
+                listening,
+                close: Box::pin(async { drop(accepting.await) }),
+            });
+        }
         let is_existing = self.endpoint.is_some();
         let mut network = self.network.clone().unwrap_or_default();
         network.reach = self.reach.clone().or(network.reach);
@@ -71,21 +154,17 @@ impl OverIroh {
         // Clients with a direct path can call in the meantime.
         network.join_relays(&endpoint).await;
         tracing::info!(udp = ?bound_sockets(&endpoint), "serving iroh");
-        let router = router
-            .clone()
-            .with_shutdown(server.server().shutdown_signal());
         let connector = IrohConnector::with_handle(endpoint.clone());
         let connector = known.into_iter().fold(connector, IrohConnector::network);
-        let local = LocalServer {
-            services: in_memory(router, stop.clone()),
-            connect_to_self,
-            pool: Pool::waiting_for_restarts(connector.clone(), PoolConfig::default()),
-            connect_to_peer: pooled,
-            connector,
-            network,
-            endpoint,
-        };
-        Ok((server, local))
+        Ok(Started {
+            local: local(endpoint.id(), server.server(), Dialler::Iroh(connector)),
+            server: server.server().clone(),
+            listening: Listening::Endpoint(endpoint.clone(), network),
+            close: Box::pin(async {
+                server.shutdown(Duration::ZERO).await;
+                drop(endpoint);
+            }),
+        })
     }
 
     async fn open(&mut self, network: &NetworkConfig) -> Result<EndpointHandle> {
@@ -101,17 +180,20 @@ impl OverIroh {
             };
         }
         let key = self.identity.key()?;
-        let sockets = match (&self.address, &self.identity) {
+        bind_when_free(&key, network, self.sockets(key.public())?).await
+    }
+
+    fn sockets(&self, key: EndpointId) -> Result<Sockets> {
+        Ok(match (&self.address, &self.identity) {
             (Some(address), _) => Sockets::Address(resolve(address)?),
             (None, Identity::New) => Sockets::Port(0),
-            (None, _) => Sockets::of(key.public()),
-        };
-        bind_when_free(&key, network, sockets).await
+            (None, _) => Sockets::of(key),
+        })
     }
 }
 
 fn connect_to_self(server: &LocalServer, offer: Option<&Router>) -> Channel {
-    let key = server.endpoint.id();
+    let key = server.key;
     let (mut memory, mut peers) = (Memory::new(server.services.clone()), None);
     if let Some(offer) = offer {
         memory = memory.offer_to(key, offer.clone());

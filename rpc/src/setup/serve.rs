@@ -14,7 +14,7 @@ use super::serving::Serving;
 #[cfg(feature = "iroh")]
 use super::{endpoint::Identity, over_iroh::OverIroh};
 #[cfg(feature = "grpc")]
-use crate::transport::grpc::{self, GrpcServer};
+use crate::transport::grpc::{self, GrpcHandle, GrpcServer};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{
     Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
@@ -166,7 +166,7 @@ impl Serve {
         #[cfg(feature = "grpc")]
         let grpc = match self.grpc {
             Some((address, server)) => {
-                let listener = grpc::bind(resolve(&address)?).await.map_err(|error| {
+                let listener = listen(resolve(&address)?).await.map_err(|error| {
                     Status::unavailable(format!("cannot open a TCP socket for gRPC: {error}"))
                 })?;
                 Some((listener, server(gated(Transport::Grpc))))
@@ -178,11 +178,12 @@ impl Serve {
         let warning = grpc
             .as_ref()
             .filter(|_| self.has_iroh && self.iroh.is_on_all_addresses())
-            .and_then(|(listener, server)| iroh_warning(listener.local_addr().ok()?, server));
+            .and_then(|(listener, server)| iroh_warning(listener.0, server));
         #[cfg(feature = "iroh")]
         let (iroh, local) = if self.has_iroh {
             let started = self.iroh.start(&self.router, gated(Transport::Iroh), &stop);
-            Some(started.await?).unzip()
+            let it = started.await?;
+            (Some((it.server, it.close)), Some((it.local, it.listening)))
         } else {
             (None, None)
         };
@@ -190,7 +191,7 @@ impl Serve {
         let (grpc, tcp) = grpc
             .map(|(listener, server)| {
                 let is_tls = server.has_tls();
-                let server = server.spawn(listener);
+                let server = (listener.1)(server);
                 let tcp = server
                     .local_addr()
                     .inspect(|tcp| tracing::info!(?tcp, "serving gRPC"));
@@ -202,8 +203,6 @@ impl Serve {
             crate::explain::warn(&reason);
         }
         let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
-        #[cfg(feature = "iroh")]
-        let endpoint = local.as_ref().map(|it| it.endpoint.clone());
         let task = spawn(async move {
             stopped.await;
             tracing::info!(?grace, "shutting down; waiting for calls in flight");
@@ -214,11 +213,10 @@ impl Serve {
                 }
             };
             #[cfg(feature = "iroh")]
-            if let Some(iroh) = iroh {
+            if let Some((iroh, close)) = iroh {
                 // The endpoint is closed last, because handlers of gRPC calls may use it.
-                tokio::join!(iroh.server().drain(grace), over_grpc);
-                iroh.shutdown(grace).await;
-                return drop(endpoint);
+                tokio::join!(iroh.drain(grace), over_grpc);
+                return close.await;
             }
             over_grpc.await;
         });
@@ -320,6 +318,30 @@ impl Serve {
     }
 }
 
+/// Opens a TCP port. Returns its address, and the function that starts a server on it.
+#[cfg(feature = "grpc")]
+async fn listen(
+    address: std::net::SocketAddr,
+) -> io::Result<(
+    std::net::SocketAddr,
+    Box<dyn FnOnce(GrpcServer) -> GrpcHandle + Send>,
+)> {
+    #[cfg(feature = "testing")]
+    if let Some(process) = crate::platform::simulated::Process::current() {
+        let port = process.listen(
+            crate::platform::simulated::Protocol::Tcp,
+            address.port(),
+            [0; 32],
+        )?;
+        return Ok((port.address, Box::new(|server| server.spawn(port))));
+    }
+    let listener = grpc::bind(address).await?;
+    Ok((
+        listener.local_addr()?,
+        Box::new(|server| server.spawn(listener)),
+    ))
+}
+
 /// Returns a warning if the settings of gRPC suggest that the program wants to restrict its callers.
 #[cfg(all(feature = "iroh", feature = "grpc"))]
 fn iroh_warning(address: std::net::SocketAddr, server: &GrpcServer) -> Option<String> {
@@ -345,6 +367,11 @@ impl IntoFuture for Serve {
             let server = self.spawn().await?;
             // Dropping this future stops the server.
             let _stop = server.stop.clone().drop_guard();
+            #[cfg(feature = "testing")]
+            if crate::platform::simulated::Process::current().is_some() {
+                // A simulated host has no signals and no standard output.
+                return std::future::pending().await;
+            }
             // The reader of the ticket may send a signal immediately.
             let signals = Signals::new()?;
             let _ = writeln!(io::stdout(), "{}", server.ticket());

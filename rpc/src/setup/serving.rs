@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-#[cfg(feature = "iroh")]
-use super::client::LocalServer;
 use super::client::{Connecting, Group, connect};
 #[cfg(feature = "iroh")]
-use crate::transport::iroh::{Endpoint, EndpointId, IrohPeer};
+use super::{client::LocalServer, over_iroh::Listening};
+#[cfg(feature = "iroh")]
+use crate::transport::iroh::{Endpoint, EndpointId};
 use crate::{
     peers::ConnectedPeers,
     platform::Signals,
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Serving {
     #[cfg(feature = "iroh")]
-    pub(super) local: Option<LocalServer>,
+    pub(super) local: Option<(LocalServer, Listening)>,
     /// Address of gRPC, and whether it uses TLS.
     #[cfg(feature = "grpc")]
     pub(super) tcp: Option<(SocketAddr, bool)>,
@@ -39,8 +39,8 @@ impl Serving {
     #[must_use]
     pub fn ticket(&self) -> String {
         #[cfg(feature = "iroh")]
-        if let Some(local) = &self.local {
-            return IrohPeer::from(local.network.address(&local.endpoint)).ticket();
+        if let Some((_, listening)) = &self.local {
+            return listening.address().ticket();
         }
         #[cfg(feature = "grpc")]
         if let Some(url) = self.grpc_url() {
@@ -56,20 +56,24 @@ impl Serving {
     #[cfg(feature = "iroh")]
     #[must_use]
     pub fn id(&self) -> EndpointId {
-        self.endpoint().id()
+        self.local
+            .as_ref()
+            .expect("the server was started `without_iroh`")
+            .0
+            .key
     }
 
     /// Returns the iroh endpoint.
     ///
     /// # Panics
-    /// Panics if the server was started without iroh.
+    /// Panics if the server was started without iroh, or in a simulation.
     #[cfg(feature = "iroh")]
     #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
-        let local = self.local.as_ref();
-        &local
-            .expect("the server was started `without_iroh`")
-            .endpoint
+        match &self.local {
+            Some((_, Listening::Endpoint(endpoint, _))) => endpoint,
+            _ => panic!("the server was started `without_iroh`, or in a simulation"),
+        }
     }
 
     /// Returns the TCP address, if the server serves gRPC.
@@ -112,7 +116,7 @@ impl Serving {
     pub fn connect(&self, target: impl fmt::Display) -> Connecting {
         let connecting = connect(target);
         #[cfg(feature = "iroh")]
-        let connecting = connecting.through(self.local.clone());
+        let connecting = connecting.through(self.local.as_ref().map(|it| it.0.clone()));
         connecting
     }
 
@@ -124,7 +128,7 @@ impl Serving {
     ) -> Connecting<Group> {
         let connecting = Group::connect(targets);
         #[cfg(feature = "iroh")]
-        let connecting = connecting.through(self.local.clone());
+        let connecting = connecting.through(self.local.as_ref().map(|it| it.0.clone()));
         connecting
     }
 
@@ -157,7 +161,7 @@ impl Serving {
 
     pub(super) async fn until(self, mut signals: Signals) {
         signals.next().await;
-        tokio::select! {
+        select! {
             () = self.shutdown() => {}
             () = signals.next() => {}
         }

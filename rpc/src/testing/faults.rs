@@ -20,7 +20,7 @@ use crate::{
     dispatch::{BoxFuture, Dispatch, Layer},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
-    random::SplitMix64,
+    platform::SplitMix64,
     status::{Result, Status},
 };
 use crate::{platform::sleep, size_limits::SizeLimits};

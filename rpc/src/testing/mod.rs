@@ -1,6 +1,10 @@
-//! Tools for tests: a conformance suite for transports, and fault injection.
+//! Tools for tests: deterministic simulation, fault injection, and a conformance suite for transports.
 
 pub mod conformance;
 mod faults;
+#[cfg(feature = "testing")]
+mod simulation;
 
 pub use faults::{Faults, Faulty, Injected};
+#[cfg(feature = "testing")]
+pub use simulation::{Host, Simulation, simulate, spawn};

@@ -112,7 +112,7 @@ impl<T: Send + 'static, E: From<Status> + Send + 'static> Streaming<T, E> {
         let (sender, stream) = Self::strict_channel(capacity);
         let producer = producer(sender.lend());
         spawn(async move {
-            let result = tokio::select! {
+            let result = select! {
                 result = producer => result,
                 () = sender.closed() => return,
             };

@@ -227,7 +227,7 @@ impl<L: Link> Connection<L> {
     /// # Errors
     /// `UNAVAILABLE` if the connection is closed, or if the server does not answer within [`LivenessConfig::timeout`].
     pub async fn ping(&self) -> Result<Duration> {
-        tokio::select! {
+        select! {
             round_trip = monitor::ping_once(&self.0.lanes) => round_trip,
             status = self.closed() => Err(status),
         }

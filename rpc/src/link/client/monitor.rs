@@ -55,7 +55,7 @@ async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
     let (mut packets, mut last_loss) = (state.link.packets(), None);
     let broken = loop {
-        tokio::select! {
+        select! {
             broken = state.link.closed() => break broken,
             () = busy_interval(state) => spread_over_loss(&lanes, &mut packets, &mut last_loss),
         }
@@ -67,7 +67,7 @@ async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
     let closed = state.link.closed();
     tokio::pin!(closed);
-    let status = tokio::select! {
+    let status = select! {
         broken = &mut closed => return state.on_lost(&broken).await,
         status = ping(&lanes) => status,
         status = detect_silence(&lanes) => status,
@@ -132,7 +132,7 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
         let now = now && !silence.is_settling();
         calls_wait.send_if_modified(|before| mem::replace(before, now) != now);
     });
-    let lost = tokio::select! {
+    let lost = select! {
         silent = silent => Some(silent),
         () = restarted(link, watched) => None,
     };
@@ -150,7 +150,7 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
 /// server, or this side waits for its calls.
 async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
     while calls_wait.wait_for(|wait| *wait).await.is_ok() {
-        tokio::select! {
+        select! {
             // Boxed, because the future is large and rarely needed.
             () = Box::pin(link.restarted()) => return,
             _ = calls_wait.changed() => {}

@@ -63,7 +63,7 @@ pub(crate) async fn serve_in<L: Link, D: Dispatch>(
     let mut streams = JoinSet::new();
     let mut drains = pin!(drain_begins(&mut drain));
     let until = loop {
-        tokio::select! {
+        select! {
             stream = state.link.accept_bi() => match stream {
                 Ok((send, recv)) => {
                     streams.spawn(serve_stream(Arc::clone(&state), send, recv));
@@ -89,7 +89,7 @@ async fn shut_down<L: Link, D: Dispatch>(
 ) {
     state.begin_drain();
     loop {
-        tokio::select! {
+        select! {
             // New calls are still accepted as streams, and refused with a status.
             Ok((send, recv)) = state.link.accept_bi() => {
                 streams.spawn(serve_stream(Arc::clone(state), send, recv));
@@ -117,7 +117,7 @@ async fn own_calls_end<L: Link, D: Dispatch>(state: &State<L, D>, until: Instant
             sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::select! {
+    select! {
         _ = timeout_at(until, idle) => {}
         _ = state.link.closed() => {}
     }
@@ -143,7 +143,7 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
         }
     });
     let peer = state.link.peer();
-    let silent = tokio::select! {
+    let silent = select! {
         silent = silent => silent,
         () = displaced(&state) => {
             tracing::debug!(%peer, "a new connection displaces a silent one");

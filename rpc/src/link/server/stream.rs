@@ -89,7 +89,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
             Err(status) => write_status(&mut writer, &status).await,
         }
     };
-    tokio::select! {
+    select! {
         is_written = response => if is_written {
             stopped.await;
         },

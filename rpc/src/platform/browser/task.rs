@@ -72,16 +72,6 @@ impl<T> DerefMut for JoinSet<T> {
     }
 }
 
-impl<F: Future + 'static> FromIterator<F> for JoinSet<F::Output> {
-    fn from_iter<I: IntoIterator<Item = F>>(futures: I) -> Self {
-        let mut set = Self::new();
-        for future in futures {
-            set.spawn(future);
-        }
-        set
-    }
-}
-
 fn tasks() -> &'static LocalSet {
     thread_local! {
         static TASKS: &'static LocalSet = {

@@ -6,12 +6,9 @@ mod process;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod signal;
 
-pub(crate) use tokio::{
-    runtime::Handle,
-    spawn,
-    task::JoinSet,
-    time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at},
-};
+pub(crate) use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at};
+#[cfg(not(feature = "testing"))]
+pub(crate) use tokio::{runtime::Handle, spawn, task::JoinSet};
 
 #[cfg(feature = "iroh")]
 pub(crate) use network::{

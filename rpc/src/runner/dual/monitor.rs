@@ -62,7 +62,7 @@ async fn monitor<I: Dispatch, G: Dispatch>(state: Weak<ChannelState<I, G>>, wake
                 None => pending().await,
             }
         };
-        tokio::select! {
+        select! {
             () = next_tick => {}
             () = wake.notified() => {}
             Some(_) = probes.join_next() => {}

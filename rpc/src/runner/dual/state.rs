@@ -20,8 +20,8 @@ use super::{
 use crate::{
     call::{Method, Recall, Request, Response},
     dispatch::Dispatch,
+    platform::random_u64,
     platform::{Instant, timeout_at},
-    random::random_u64,
     runner::{Migration, Prefer, Transport},
     status::{OneLine, Result, Status},
 };

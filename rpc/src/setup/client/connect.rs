@@ -9,7 +9,10 @@ use super::{
     settings::{Address, Fallback, Ready, Settings, split, trimmed},
 };
 #[cfg(feature = "iroh")]
-use super::{members::Members, settings::LocalServer};
+use super::{
+    members::Members,
+    settings::{Dialler, LocalServer},
+};
 use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
@@ -29,7 +32,7 @@ use crate::{
     server::Router,
     setup::endpoint::Identity,
     transport::iroh::{
-        Endpoint, IrohServer, NetworkConfig, Offer, Reach, SecretKey,
+        Endpoint, IrohPeer, IrohServer, NetworkConfig, Offer, Reach, SecretKey,
         address_lookup::AddressLookupBuilder,
     },
 };
@@ -315,13 +318,13 @@ impl Settings {
                     return Ok((memory, Box::pin(async { Ok(()) })));
                 }
                 let connector = self.iroh_connector(&[&peer]).await?;
-                Ok(match self.server_with_pool() {
-                    Some(server) => (server.connect_to_peer)(&server.pool, peer),
-                    // With the connector of groups, a page loads the code of the pool only once.
-                    None if IS_BROWSER => {
-                        self.own_pool(Members::single(connector), Address::Iroh(peer))
+                Ok(match (self.server_with_pool(), connector) {
+                    (Some(server), _) => (server.connect_to_peer)(peer),
+                    (None, Dialler::Iroh(connector)) if !IS_BROWSER => {
+                        self.own_pool(connector, peer)
                     }
-                    None => self.own_pool(connector, peer),
+                    // With the connector of groups, a page loads the code of the pool only once.
+                    (None, dialler) => self.own_pool(Members::single(dialler), Address::Iroh(peer)),
                 })
             }
             #[cfg(feature = "grpc")]
@@ -347,7 +350,27 @@ impl Settings {
     }
 }
 
-pub(crate) fn pooled<C: Connect>(pool: &Pool<C>, peer: C::Peer) -> (Channel, Ready) {
+#[cfg(feature = "iroh")]
+impl Dialler {
+    /// Returns a function that opens the channels of one pool.
+    pub(crate) fn into_pool(
+        self,
+    ) -> std::sync::Arc<dyn Fn(IrohPeer) -> (Channel, Ready) + Send + Sync> {
+        match self {
+            Self::Iroh(connector) => {
+                let pool = Pool::waiting_for_restarts(connector, PoolConfig::default());
+                std::sync::Arc::new(move |peer| pooled(&pool, peer))
+            }
+            #[cfg(feature = "testing")]
+            Self::Simulated(_) => {
+                let pool = Pool::waiting_for_restarts(Members::single(self), PoolConfig::default());
+                std::sync::Arc::new(move |peer| pooled(&pool, Address::Iroh(peer)))
+            }
+        }
+    }
+}
+
+fn pooled<C: Connect>(pool: &Pool<C>, peer: C::Peer) -> (Channel, Ready) {
     let pooled = pool.channel(peer);
     let channel = Channel::new(pooled.clone());
     (channel, Box::pin(async move { pooled.ready().await }))
@@ -370,9 +393,14 @@ impl<T: 'static> IntoFuture for Connecting<T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
+            let settings = Settings {
+                #[cfg(feature = "testing")]
+                process: crate::platform::simulated::Process::current(),
+                ..self.settings
+            };
             match self.wrap {
-                Wrap::Channel(wrap) => self.settings.connect().await.map(wrap),
-                Wrap::Group(wrap) => Group::open(self.settings).await.map(wrap),
+                Wrap::Channel(wrap) => settings.connect().await.map(wrap),
+                Wrap::Group(wrap) => Group::open(settings).await.map(wrap),
             }
         })
     }

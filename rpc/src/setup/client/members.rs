@@ -5,6 +5,8 @@ use std::{future::ready, sync::Arc};
 #[cfg(feature = "iroh")]
 use tokio::sync::OnceCell;
 
+#[cfg(feature = "iroh")]
+use super::settings::Dialler;
 use super::settings::{Address, Settings};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConnection, GrpcConnector};
@@ -17,13 +19,15 @@ use crate::{
     method::ServiceDescriptor,
     status::{Result, Status},
 };
+#[cfg(all(feature = "iroh", feature = "testing"))]
+use crate::{link::Connection, transport::iroh::SimulatedLink};
 
 /// Connector of a group.
 pub(super) struct Members {
     pub(super) settings: Settings,
     /// A group without members on iroh opens no UDP socket.
     #[cfg(feature = "iroh")]
-    iroh: OnceCell<IrohConnector>,
+    iroh: OnceCell<Dialler>,
 }
 
 impl Members {
@@ -37,7 +41,7 @@ impl Members {
 
     /// Returns a connector that dials single peers with `connector`.
     #[cfg(feature = "iroh")]
-    pub(super) fn single(connector: IrohConnector) -> Arc<Self> {
+    pub(super) fn single(connector: Dialler) -> Arc<Self> {
         Arc::new(Self {
             settings: Settings::default(),
             iroh: connector.into(),
@@ -46,7 +50,7 @@ impl Members {
 
     /// Returns the connector of iroh. The first peers determine its relays.
     #[cfg(feature = "iroh")]
-    pub(super) async fn iroh(&self, peers: &[&IrohPeer]) -> Result<&IrohConnector> {
+    pub(super) async fn iroh(&self, peers: &[&IrohPeer]) -> Result<&Dialler> {
         let create = || Box::pin(self.settings.iroh_connector(peers));
         self.iroh.get_or_try_init(create).await
     }
@@ -61,12 +65,11 @@ impl Connect for Arc<Members> {
             #[cfg(feature = "iroh")]
             Address::Iroh(peer) => match self.settings.in_memory(peer) {
                 Some(channel) => Ok(Member::Memory(channel)),
-                None => self
-                    .iroh(&[peer])
-                    .await?
-                    .connect(peer)
-                    .await
-                    .map(Member::Iroh),
+                None => match self.iroh(&[peer]).await? {
+                    Dialler::Iroh(it) => it.connect(peer).await.map(Member::Iroh),
+                    #[cfg(feature = "testing")]
+                    Dialler::Simulated(it) => it.connect(peer).await.map(Member::Simulated),
+                },
             },
             #[cfg(feature = "grpc")]
             Address::Grpc(peer) => {
@@ -83,6 +86,8 @@ impl Connect for Arc<Members> {
             Member::Iroh(connection) => IrohConnector::closed(connection).await,
             #[cfg(feature = "grpc")]
             Member::Grpc(connection) => GrpcConnector::closed(connection).await,
+            #[cfg(all(feature = "iroh", feature = "testing"))]
+            Member::Simulated(connection) => connection.unfit().await,
             Member::Memory(channel) => {
                 let mut states = channel.states();
                 while states.next().await.is_some_and(|it| it.is_connected()) {}
@@ -102,6 +107,8 @@ impl Connect for Arc<Members> {
             Member::Iroh(connection) => IrohConnector::max_calls(connection),
             #[cfg(feature = "grpc")]
             Member::Grpc(connection) => GrpcConnector::max_calls(connection),
+            #[cfg(all(feature = "iroh", feature = "testing"))]
+            Member::Simulated(connection) => connection.max_calls(),
             Member::Memory(_) => usize::MAX,
         }
     }
@@ -109,13 +116,21 @@ impl Connect for Arc<Members> {
     fn stays_connected(&self) -> bool {
         #[cfg(feature = "iroh")]
         if let Some(connector) = self.iroh.get() {
-            return connector.stays_connected();
+            return match connector {
+                Dialler::Iroh(it) => it.stays_connected(),
+                #[cfg(feature = "testing")]
+                Dialler::Simulated(it) => it.offer.is_some(),
+            };
         }
         self.settings.has_offer()
     }
 
     #[cfg(feature = "iroh")]
     fn is_silent(member: &Member) -> bool {
+        #[cfg(feature = "testing")]
+        if let Member::Simulated(connection) = member {
+            return connection.is_silent();
+        }
         matches!(member, Member::Iroh(connection) if connection.is_silent())
     }
 }
@@ -125,6 +140,8 @@ impl Connect for Arc<Members> {
 pub(super) enum Member {
     #[cfg(feature = "iroh")]
     Iroh(IrohConnection),
+    #[cfg(all(feature = "iroh", feature = "testing"))]
+    Simulated(Connection<SimulatedLink>),
     #[cfg(feature = "grpc")]
     Grpc(GrpcConnection),
     /// The member is the server that makes the calls.
@@ -142,6 +159,8 @@ macro_rules! forward {
             Self::Iroh(it) => it.$($call)*,
             #[cfg(feature = "grpc")]
             Self::Grpc(it) => it.$($call)*,
+            #[cfg(all(feature = "iroh", feature = "testing"))]
+            Self::Simulated(it) => it.$($call)*,
             Self::Memory(it) => it.$($call)*,
         }
     };

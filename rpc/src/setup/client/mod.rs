@@ -12,4 +12,4 @@ mod settings;
 pub use connect::{ConnectClient, Connecting, connect};
 pub use group::Group;
 #[cfg(feature = "iroh")]
-pub(super) use {connect::pooled, settings::LocalServer};
+pub(super) use settings::{Dialler, LocalServer};

@@ -1,12 +1,18 @@
 //! [`Settings`] of a client, and the connectors that follow from them.
 
 use std::fmt;
+#[cfg(any(feature = "iroh", feature = "testing"))]
+use std::sync::Arc;
 
+#[cfg(feature = "testing")]
+use crate::platform::simulated::Process;
 use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConnector, GrpcPeer};
+#[cfg(all(feature = "iroh", feature = "testing"))]
+use crate::transport::iroh::SimulatedConnector;
 use crate::{
     dispatch::{BoxFuture, Channel},
     pool::PoolConfig,
@@ -16,12 +22,9 @@ use crate::{
 #[cfg(feature = "iroh")]
 use crate::{
     link::LivenessConfig,
-    pool::Pool,
     server::Router,
     setup::endpoint::{Identity, Lookups, Sockets, bind},
-    transport::iroh::{
-        Endpoint, EndpointHandle, IrohConnector, IrohPeer, NetworkConfig, Offer, Reach,
-    },
+    transport::iroh::{Endpoint, EndpointId, IrohConnector, IrohPeer, NetworkConfig, Offer, Reach},
 };
 
 /// The part of `Connecting` that does not depend on the client.
@@ -32,6 +35,9 @@ pub(super) struct Settings {
     pub(super) is_lazy: bool,
     pub(super) sizes: SizeLimits,
     pub(super) pool: Option<PoolConfig>,
+    /// The host that connects, in a simulation.
+    #[cfg(feature = "testing")]
+    pub(super) process: Option<Arc<Process>>,
     #[cfg(feature = "iroh")]
     pub(super) identity: Identity,
     #[cfg(feature = "iroh")]
@@ -65,18 +71,36 @@ pub(super) struct Fallback {
 
 /// Server in this process whose endpoint makes the calls.
 #[cfg(feature = "iroh")]
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct LocalServer {
-    pub(crate) endpoint: EndpointHandle,
+    pub(crate) key: EndpointId,
     pub(crate) services: Router,
     /// Opens a channel to `services`, with an optional offer. A pointer, so that the linker removes
     /// the transport in memory from programs without a server.
     pub(crate) connect_to_self: fn(&Self, Option<&Router>) -> Channel,
-    pub(crate) pool: Pool<IrohConnector>,
-    /// Opens a channel of `pool`. A pointer, because only a server needs this type of pool in a page.
-    pub(crate) connect_to_peer: fn(&Pool<IrohConnector>, IrohPeer) -> (Channel, Ready),
-    pub(crate) connector: IrohConnector,
-    pub(crate) network: NetworkConfig,
+    /// Opens a channel of the server's pool.
+    pub(crate) connect_to_peer: Arc<dyn Fn(IrohPeer) -> (Channel, Ready) + Send + Sync>,
+    pub(crate) dialler: Dialler,
+}
+
+#[cfg(feature = "iroh")]
+impl fmt::Debug for LocalServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("LocalServer").field(&self.key).finish()
+    }
+}
+
+/// Dials keys.
+#[cfg(feature = "iroh")]
+#[derive(Clone)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "only tests have the second variant"
+)]
+pub(crate) enum Dialler {
+    Iroh(IrohConnector),
+    #[cfg(feature = "testing")]
+    Simulated(SimulatedConnector),
 }
 
 /// Connects a channel when it is awaited.
@@ -178,6 +202,8 @@ impl Settings {
             ));
         }
         let connector = self.grpc.clone().unwrap_or_default();
+        #[cfg(feature = "testing")]
+        let connector = connector.on_host(self.process.clone());
         #[cfg(feature = "grpc-tls")]
         let connector = match &self.tls {
             Some(tls) => connector.tls(tls.clone()),
@@ -199,7 +225,7 @@ impl Settings {
             return None;
         };
         let offer = self.offers.first().map(|it| it.server.router());
-        (server.endpoint.id() == peer.id()).then(|| (server.connect_to_self)(server, offer))
+        (server.key == peer.id()).then(|| (server.connect_to_self)(server, offer))
     }
 
     /// Returns the server whose pool this channel shares. That requires the default settings.
@@ -212,23 +238,36 @@ impl Settings {
     }
 
     /// Returns a connector that can reach `peers`.
-    pub(super) async fn iroh_connector(&self, peers: &[&IrohPeer]) -> Result<IrohConnector> {
-        let connector = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
+    pub(super) async fn iroh_connector(&self, peers: &[&IrohPeer]) -> Result<Dialler> {
+        let dialler = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
             (Some(server), None, Identity::New, None)
                 if self.network.is_none() && self.lookups.is_empty() =>
             {
-                server.connector.clone()
+                server.dialler.clone()
             }
             (Some(_), ..) => {
                 return Err(Status::invalid_argument(
                     "a server calls with its own key and relays; use `blixard_rpc::connect` to set others",
                 ));
             }
+            #[cfg(feature = "testing")]
+            (None, None, identity, _) if self.process.is_some() => {
+                Dialler::Simulated(SimulatedConnector {
+                    process: self.process.clone().expect("the guard has checked it"),
+                    key: identity.key()?.public(),
+                    liveness: self
+                        .network
+                        .as_ref()
+                        .and_then(|it| it.liveness)
+                        .unwrap_or_default(),
+                    offer: None,
+                })
+            }
             (None, Some(endpoint), Identity::New, None) => {
                 self.lookups.add_to(endpoint)?;
                 let connector = IrohConnector::new(endpoint.clone());
                 let network = self.network.clone();
-                network.into_iter().fold(connector, IrohConnector::network)
+                Dialler::Iroh(network.into_iter().fold(connector, IrohConnector::network))
             }
             (None, Some(_), ..) => {
                 return Err(Status::invalid_argument(
@@ -242,18 +281,25 @@ impl Settings {
                 network.liveness = self.liveness.or(network.liveness);
                 let endpoint = bind(identity.key()?, &network, Sockets::Port(0)).await?;
                 self.lookups.add_to(&endpoint)?;
-                IrohConnector::with_handle(endpoint).network(network)
+                Dialler::Iroh(IrohConnector::with_handle(endpoint).network(network))
             }
         };
-        let connector = self
-            .liveness
-            .into_iter()
-            .fold(connector, IrohConnector::liveness);
-        Ok(self
-            .offers
-            .iter()
-            .cloned()
-            .fold(connector, IrohConnector::with_offer))
+        let offer = self.offers.first().cloned();
+        Ok(match dialler {
+            Dialler::Iroh(connector) => {
+                let connector = self
+                    .liveness
+                    .into_iter()
+                    .fold(connector, IrohConnector::liveness);
+                Dialler::Iroh(offer.into_iter().fold(connector, IrohConnector::with_offer))
+            }
+            #[cfg(feature = "testing")]
+            Dialler::Simulated(it) => Dialler::Simulated(SimulatedConnector {
+                liveness: self.liveness.unwrap_or(it.liveness),
+                offer,
+                ..it
+            }),
+        })
     }
 
     /// Returns what all `peers` need. A client with a lookup of its own asks no public service for a key.

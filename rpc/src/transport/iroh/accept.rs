@@ -10,8 +10,8 @@ use std::{
 };
 
 use iroh::{
-    Endpoint, EndpointId,
-    endpoint::{Connection, Incoming, ServerConfig, VarInt},
+    Endpoint,
+    endpoint::{Connection, Incoming, ServerConfig},
     protocol::{AcceptError, DynProtocolHandler, ProtocolHandler},
 };
 use tokio::sync::{Notify, Semaphore, watch};
@@ -24,10 +24,11 @@ use super::{
     link::IrohLink,
     network::NetworkConfig,
     peer::IrohPeer,
+    quic::Quic,
     quotas::{Quotas, Share},
 };
 use crate::{
-    call::{GRACE, Shutdown, Standing},
+    call::{GRACE, Peer, Shutdown, Standing},
     link::{self, CloseCode, Limits, Peaks, Services},
     platform::{Instant, JoinSet, sleep, spawn, timeout, timeout_at},
     server::Router,
@@ -101,9 +102,9 @@ struct Inner {
 }
 
 /// Peer with connections that carry calls, or with connections of another protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Client {
-    peer: EndpointId,
+    peer: Peer,
     is_of_other_protocol: bool,
 }
 
@@ -247,11 +248,7 @@ impl IrohServer {
         endpoint: Endpoint,
         network: Option<NetworkConfig>,
     ) -> ServerHandle {
-        if let Some(network) = network
-            && Arc::get_mut(&mut self.0).is_some_and(|it| it.network.is_none())
-        {
-            self = self.network(network);
-        }
+        self = self.or_network(network);
         let others = self.0.others.iter().map(|(alpn, _)| alpn.clone());
         let alpns: Vec<_> = std::iter::once(ALPN.to_vec()).chain(others).collect();
         endpoint.set_alpns(alpns.clone());
@@ -268,6 +265,14 @@ impl IrohServer {
             accepting: spawn(accepting),
             drained,
         }
+    }
+
+    pub(crate) fn or_network(mut self, network: Option<NetworkConfig>) -> Self {
+        let is_unset = Arc::get_mut(&mut self.0).is_some_and(|it| it.network.is_none());
+        network
+            .filter(|_| is_unset)
+            .into_iter()
+            .fold(self, Self::network)
     }
 
     /// Returns the number of open connections.
@@ -308,14 +313,14 @@ impl IrohServer {
     }
 
     /// Serves a connection until it ends.
-    async fn serve(&self, connection: Connection) {
-        let key = connection.remote_id();
-        let standing = self.0.router.standing(&key.into());
+    pub(super) async fn serve(&self, connection: impl Quic) {
+        let key = connection.peer();
+        let standing = self.0.router.standing(&key);
         if standing == Some(Standing::Unknown) {
             return Box::pin(self.serve_unknown(connection)).await;
         }
         let client = Client {
-            peer: key,
+            peer: key.clone(),
             is_of_other_protocol: false,
         };
         let place = match self.place(client, standing, &connection).await {
@@ -325,16 +330,16 @@ impl IrohServer {
         tracing::debug!(peer = %key, "a connection was opened");
         // The calls are dropped after the connection is closed, so that their streams are not reset before.
         let mut served = pin!(self.serve_calls(&connection, &place.share));
-        tokio::select! {
+        select! {
             () = &mut served => {}
-            () = self.became_unknown(key, standing, &place.share) => dismiss(&connection),
+            () = self.became_unknown(&key, standing, &place.share) => dismiss(&connection),
         }
         tracing::debug!(peer = %key, "a connection ended");
     }
 
     /// Serves the connection of a peer that may not call any method. Its calls are denied by the layers of the router, and the connection
     /// is closed after [`UNKNOWN_PEER_TIME`].
-    async fn serve_unknown(&self, connection: Connection) {
+    async fn serve_unknown(&self, connection: impl Quic) {
         let Ok(_place) = self.0.unknown.try_acquire() else {
             return dismiss(&connection);
         };
@@ -345,26 +350,24 @@ impl IrohServer {
         }
     }
 
-    async fn serve_calls(&self, connection: &Connection, share: &Share) {
+    async fn serve_calls(&self, connection: &impl Quic, share: &Share) {
         let _open = OpenConnection::new(&self.0.open);
         let served = self.served(share);
-        let link = IrohLink::accepted(
-            connection.clone(),
-            served.limits.max_calls,
-            self.0.max_silence,
-        );
+        let link = connection
+            .clone()
+            .serving(served.limits.max_calls, self.0.max_silence);
         served.accepted(link, self.0.drain.subscribe()).await;
     }
 
     /// Returns the services and limits for a server that this side has dialled.
-    pub(super) fn offered_to(&self, key: EndpointId) -> Served {
+    pub(super) fn offered_to(&self, key: &Peer) -> Served {
         let Inner {
             router,
             quotas,
             config,
             ..
         } = &*self.0;
-        self.served(&quotas.share(router.standing(&key.into()), config.max_calls_per_peer))
+        self.served(&quotas.share(router.standing(key), config.max_calls_per_peer))
     }
 
     fn served(&self, share: &Share) -> Served {
@@ -392,13 +395,13 @@ impl IrohServer {
 
     /// Resolves when the peer is not known any more and has no calls in flight. Never resolves on a server that does not distinguish
     /// callers.
-    async fn became_unknown(&self, key: EndpointId, standing: Option<Standing>, share: &Share) {
+    async fn became_unknown(&self, key: &Peer, standing: Option<Standing>, share: &Share) {
         if standing.is_none() {
             return std::future::pending().await;
         }
         loop {
             sleep(STANDING_INTERVAL).await;
-            let standing = self.0.router.standing(&key.into());
+            let standing = self.0.router.standing(key);
             if standing == Some(Standing::Unknown) && share.calls.is_idle() {
                 return;
             }
@@ -406,10 +409,13 @@ impl IrohServer {
     }
 
     /// Serves a connection of another protocol until it ends.
-    async fn serve_other(&self, at: usize, connection: Connection) {
-        let key = connection.remote_id();
+    async fn serve_other(&self, at: usize, other: Connection) {
+        let (key, connection) = (
+            Peer::from(other.remote_id()),
+            IrohLink::accepted(other.clone()),
+        );
         // The other protocol decides who may use it. Peers that are unknown to this server have places of their own.
-        let standing = self.0.router.standing(&key.into());
+        let standing = self.0.router.standing(&key);
         let (_unknown, _place);
         if standing == Some(Standing::Unknown) {
             _unknown = match self.0.unknown_to_others.try_acquire() {
@@ -418,7 +424,7 @@ impl IrohServer {
             };
         } else {
             let client = Client {
-                peer: key,
+                peer: key.clone(),
                 is_of_other_protocol: true,
             };
             _place = match self.place(client, standing, &connection).await {
@@ -426,7 +432,7 @@ impl IrohServer {
                 Err((code, reason)) => return refuse(&connection, code, &reason),
             };
         }
-        if let Err(error) = self.0.others[at].1.accept(connection).await {
+        if let Err(error) = self.0.others[at].1.accept(other).await {
             tracing::debug!(peer = %key, error = %OneLine(&error), "a connection of another protocol ended");
         }
     }
@@ -437,7 +443,7 @@ impl IrohServer {
         &self,
         client: Client,
         standing: Option<Standing>,
-        connection: &Connection,
+        connection: &impl Quic,
     ) -> Result<Place, (CloseCode, String)> {
         let mut drain = self.0.drain.subscribe();
         let mut waits = None;
@@ -450,7 +456,7 @@ impl IrohServer {
             let mut returned = pin!(self.0.place_returned.notified());
             // Registered before the attempt, so that no returned place is missed.
             returned.as_mut().enable();
-            let reason = match self.admit(client, standing) {
+            let reason = match self.admit(client.clone(), standing) {
                 Ok(place) => return Ok(place),
                 Err(reason) => reason,
             };
@@ -458,7 +464,7 @@ impl IrohServer {
                 waits = self.0.waiting.try_acquire().ok();
             }
             let ended = async {
-                tokio::select! {
+                select! {
                     () = returned => true,
                     _ = drain.wait_for(Option::is_some) => true,
                     _ = connection.closed() => false,
@@ -499,7 +505,7 @@ impl IrohServer {
                 "the server has as many connections as it takes: {max_connections} (`AcceptConfig::max_connections`)"
             ));
         }
-        shares.insert(client, share.clone());
+        shares.insert(client.clone(), share.clone());
         Ok(Place {
             server: self.clone(),
             client,
@@ -514,18 +520,18 @@ impl Inner {
     }
 }
 
-fn refuse(connection: &Connection, code: CloseCode, reason: &str) {
-    let peer = connection.remote_id();
+fn refuse(connection: &impl Quic, code: CloseCode, reason: &str) {
+    let peer = connection.peer();
     tracing::warn!(%peer, reason, "refused a connection");
-    connection.close(VarInt::from_u32(code as u32), reason.as_bytes());
+    connection.close(code, reason);
 }
 
 /// Closes the connection of a peer that may not call any method.
-fn dismiss(connection: &Connection) {
-    let peer = connection.remote_id();
+fn dismiss(connection: &impl Quic) {
+    let peer = connection.peer();
     tracing::debug!(%peer, "closed the connection of an unknown peer");
-    let reason = b"the server does not know the key of this client";
-    connection.close(VarInt::from_u32(link::UNKNOWN_PEER_CODE), reason);
+    let reason = "the server does not know the key of this client";
+    connection.close_with(link::UNKNOWN_PEER_CODE, reason);
 }
 
 impl fmt::Debug for IrohServer {
@@ -541,7 +547,7 @@ impl ProtocolHandler for IrohServer {
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
         // The connection is served by a task of its own, because iroh's router closes the whole endpoint if a handler panics.
         let server = self.clone();
-        let served = spawn(async move { server.serve(connection).await });
+        let served = spawn(async move { server.serve(IrohLink::accepted(connection)).await });
         let _ = AbortOnDropHandle::new(served).await;
         Ok(())
     }
@@ -636,7 +642,7 @@ impl Drop for Place {
         self.share.connections.give_back(1);
         let connections = &self.share.connections;
         if connections.used() == 0
-            && let Entry::Occupied(share) = shares.entry(self.client)
+            && let Entry::Occupied(share) = shares.entry(self.client.clone())
             && Arc::ptr_eq(&share.get().connections, connections)
         {
             share.remove();
@@ -673,7 +679,7 @@ async fn accept_loop(
     let (mut ends, drained) = (false, drained.notified());
     tokio::pin!(drained);
     while !ends || !handshakes.is_empty() {
-        tokio::select! {
+        select! {
             () = &mut drained, if !ends => ends = true,
             incoming = endpoint.accept() => match incoming {
                 Some(incoming) => queue.push_back((Instant::now(), incoming)),
@@ -734,10 +740,12 @@ async fn handshake(server: IrohServer, incoming: Incoming, far: Option<Arc<Serve
         };
     match connected {
         // The connection is closed at once. The accept loop waits for this.
-        Ok((None, connection)) if server.is_draining() => server.serve(connection).await,
+        Ok((None, connection)) if server.is_draining() => {
+            server.serve(IrohLink::accepted(connection)).await
+        }
         // A task of its own outlives the accept loop, so that a shutdown can drain the connection. It also isolates panics.
         Ok((None, connection)) => {
-            spawn(async move { server.serve(connection).await });
+            spawn(async move { server.serve(IrohLink::accepted(connection)).await });
         }
         Ok((Some(at), connection)) => {
             spawn(async move { server.serve_other(at, connection).await });

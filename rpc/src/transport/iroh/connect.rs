@@ -36,7 +36,7 @@ use crate::{
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time for which a pool dials a silent peer: `MIN_CONNECT_TIMEOUT` of gRPC's connection back-off.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Round trip from which a connection is far. The window of a near stream allows 400 Mbit/s here.
 const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
@@ -298,7 +298,7 @@ impl Offer {
             server,
             serve: |server, link, liveness| {
                 let peer = link.connection().remote_id();
-                server.offered_to(peer).dialled(link, liveness)
+                server.offered_to(&peer.into()).dialled(link, liveness)
             },
         }
     }

@@ -12,13 +12,13 @@ use std::{
 
 use tokio::sync::watch;
 
-use super::link::IrohLink;
+use super::quic::Quic;
 use crate::{
     call::{Shutdown, Standing},
     dispatch::Channel,
     link::{
-        self, CallCount, CloseCode, Connection, Direction, Drain, Limits, Link as _,
-        LivenessConfig, Peaks, Services,
+        self, CallCount, CloseCode, Connection, Direction, Drain, Limits, LivenessConfig, Peaks,
+        Services,
     },
     peers::{Presence, Session},
     platform::{Handle, sleep, spawn},
@@ -37,7 +37,7 @@ pub(super) struct Served {
 
 impl Served {
     /// Serves a client until the connection ends.
-    pub(super) fn accepted(self, link: IrohLink, drain: Drain) -> impl Future<Output = ()> {
+    pub(super) fn accepted(self, link: impl Quic, drain: Drain) -> impl Future<Output = ()> {
         let (presence, router) = self.router.for_connection(link.peer(), self.standing);
         let (begin, reverse, calls) = (presence.begin(), link.clone(), Arc::clone(&self.calls));
         let direction = Direction::Unknown(Box::new(move |hello| {
@@ -60,7 +60,7 @@ impl Served {
     }
 
     /// Offers the services to a server, and returns the connection for calls to that server.
-    pub(super) fn dialled(self, link: IrohLink, liveness: LivenessConfig) -> Connection<IrohLink> {
+    pub(super) fn dialled<L: Quic>(self, link: L, liveness: LivenessConfig) -> Connection<L> {
         let (presence, router) = self.router.for_connection(link.peer(), self.standing);
         let (stop, drain) = watch::channel(None);
         let router = router.with_shutdown(Shutdown(drain.clone()));
@@ -75,7 +75,7 @@ impl Served {
 
     async fn run(
         self,
-        link: IrohLink,
+        link: impl Quic,
         presence: Presence,
         router: Router,
         direction: Direction,
@@ -91,7 +91,7 @@ impl Served {
             &self.peaks,
             drain,
         ));
-        tokio::select! {
+        select! {
             () = &mut served => presence.session.close(&link.end_reason()),
             reason = presence.session.closed() => link.close(CloseCode::Done, reason.message()),
             () = roles_changed(&self.router, &presence.session, self.standing) => {

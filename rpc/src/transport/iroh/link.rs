@@ -26,6 +26,7 @@ use super::{
     error::is_answer,
     handle::EndpointHandle,
     port,
+    quic::{Quic, explain_end},
 };
 use crate::{
     call::Peer,
@@ -101,51 +102,17 @@ impl IrohLink {
         }
     }
 
-    /// Wraps an accepted connection. `max_calls` limits the calls that the peer may have in flight.
-    pub(super) fn accepted(
-        connection: Connection,
-        max_calls: u32,
-        max_silence: Option<Duration>,
-    ) -> Self {
-        set_windows(&connection);
-        allow_streams(&connection, Some(max_calls));
+    /// Wraps an accepted connection, and leaves its settings unchanged.
+    pub(super) fn accepted(connection: Connection) -> Self {
         Self {
             connection,
             endpoint: None,
-            max_silence,
+            max_silence: None,
             // The client may be far.
             stream_window_bytes: FAR_STREAM_WINDOW_BYTES,
             is_direct: false,
             is_reversed: false,
             shared: Arc::default(),
-        }
-    }
-
-    /// Returns the handle for calls in the other direction. `max_calls` is set if this side serves them.
-    pub(super) fn reversed(&self, max_calls: Option<u32>) -> Self {
-        allow_streams(&self.connection, max_calls);
-        let reversed = Self {
-            is_reversed: true,
-            ..self.clone()
-        };
-        reversed.make_room(0);
-        reversed
-    }
-
-    /// Returns the reason why the connection has ended.
-    pub(super) fn end_reason(&self) -> String {
-        let regular = [CloseCode::Done, CloseCode::Drained].map(|code| code as u64);
-        match (self.connection.close_reason(), self.shared.closed_for.get()) {
-            (None | Some(ConnectionError::LocallyClosed), Some(reason)) => reason.clone(),
-            (None | Some(ConnectionError::LocallyClosed), None) => {
-                "this side closed the connection".to_owned()
-            }
-            (Some(error), _) => match broken(error) {
-                Broken::Closed(code, _) if self.endpoint.is_none() && regular.contains(&code) => {
-                    "the peer closed the connection".to_owned()
-                }
-                broken => broken.to_string(),
-            },
         }
     }
 
@@ -173,6 +140,43 @@ impl IrohLink {
     #[must_use]
     pub fn connection(&self) -> &Connection {
         &self.connection
+    }
+}
+
+impl Quic for IrohLink {
+    fn serving(self, max_calls: u32, max_silence: Option<Duration>) -> Self {
+        set_windows(&self.connection);
+        allow_streams(&self.connection, Some(max_calls));
+        Self {
+            max_silence,
+            ..self
+        }
+    }
+
+    fn reversed(&self, max_calls: Option<u32>) -> Self {
+        allow_streams(&self.connection, max_calls);
+        let reversed = Self {
+            is_reversed: true,
+            ..self.clone()
+        };
+        reversed.make_room(0);
+        reversed
+    }
+
+    fn close_with(&self, code: u32, reason: &str) {
+        self.shared.closed_for.get_or_init(|| reason.to_owned());
+        self.connection
+            .close(VarInt::from_u32(code), reason.as_bytes());
+    }
+
+    fn end_reason(&self) -> String {
+        match (self.connection.close_reason(), self.shared.closed_for.get()) {
+            (None | Some(ConnectionError::LocallyClosed), Some(reason)) => reason.clone(),
+            (None | Some(ConnectionError::LocallyClosed), None) => {
+                "this side closed the connection".to_owned()
+            }
+            (Some(error), _) => explain_end(&broken(error), self.endpoint.is_none()),
+        }
     }
 }
 
@@ -222,9 +226,7 @@ impl Link for IrohLink {
     }
 
     fn close(&self, code: CloseCode, reason: &str) {
-        self.shared.closed_for.get_or_init(|| reason.to_owned());
-        self.connection
-            .close(VarInt::from_u32(code as u32), reason.as_bytes());
+        self.close_with(code as u32, reason);
         // An endpoint whose last handle is dropped sends nothing more. The peer would then notice the end of the connection only by its
         // idle timeout.
         if let Some(endpoint) = self.endpoint.clone()

@@ -26,8 +26,11 @@ mod link;
 mod network;
 mod peer;
 mod port;
+mod quic;
 mod quotas;
 mod relays;
+#[cfg(feature = "testing")]
+mod simulated;
 
 pub use self::{
     accept::{
@@ -53,3 +56,5 @@ pub use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey, address_lookup,
     endpoint::{Builder, presets},
 };
+#[cfg(feature = "testing")]
+pub(crate) use simulated::{SimulatedConnector, SimulatedLink};

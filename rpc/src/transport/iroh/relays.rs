@@ -75,7 +75,7 @@ impl NetworkConfig {
         let (failed, has_failed) = oneshot::channel();
         let kept = self.clone().keep_relay(endpoint.clone(), failed);
         spawn(endpoint.closed().run_until(kept));
-        tokio::select! {
+        select! {
             _ = timeout(RELAY_TIMEOUT, endpoint.online()) => {}
             _ = has_failed => {}
         }

@@ -80,7 +80,10 @@ pub(super) async fn three_thousand_streams(bed: &TestBed) {
 
 /// Makes the given number of calls, each in its own task.
 async fn run<F: Future<Output = ()> + Send + 'static>(count: u64, call: impl Fn(u64) -> F) {
-    let mut calls: JoinSet<()> = (0..count).map(call).collect();
+    let mut calls = JoinSet::new();
+    for number in 0..count {
+        calls.spawn(call(number));
+    }
     while let Some(done) = soon("one of many calls", calls.join_next()).await {
         if let Err(error) = done {
             std::panic::resume_unwind(error.into_panic());

@@ -16,7 +16,6 @@ use h2::client::SendRequest;
 use http::uri::Scheme;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    runtime::Handle,
     sync::{oneshot, watch},
     time::{Instant, sleep_until, timeout},
 };
@@ -27,6 +26,7 @@ use super::{
     handover::{Handover, Runner},
     streams::Streams,
 };
+use crate::platform::{self, Handle};
 use crate::{
     call::{Method, Recall, Request, Response, unless_recalled},
     connectivity::{ChannelState, NetworkPath},
@@ -126,7 +126,7 @@ impl GrpcConnection {
             runtime: Handle::current(),
         };
         let handover = Arc::default();
-        tokio::spawn(drive(
+        platform::spawn(drive(
             connection,
             Monitor {
                 runner: Some(Runner::new(streams.clone(), &handover)),

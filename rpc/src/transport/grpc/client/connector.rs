@@ -37,6 +37,11 @@ use crate::{
     status::{Result, Status},
     transport::grpc::{config::KeepAlive, http2::PingRules, protocol::encoding::Encoding},
 };
+#[cfg(feature = "testing")]
+use crate::{
+    platform::simulated::{Process, Protocol},
+    transport::grpc::socket::SimulatedTcp,
+};
 
 /// Default time limit for opening a connection, including all handshakes.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +71,9 @@ pub struct GrpcConnector {
     origin: Origin,
     options: Arc<MessageOptions>,
     refusals: Arc<Refusals<GrpcPeer>>,
+    /// The host that dials, in a simulation.
+    #[cfg(feature = "testing")]
+    process: Option<Arc<Process>>,
     #[cfg(feature = "grpc-tls")]
     tls: Option<ClientTls>,
 }
@@ -90,9 +98,16 @@ impl GrpcConnector {
             origin: Origin::default(),
             options: Arc::new(options),
             refusals: Arc::default(),
+            #[cfg(feature = "testing")]
+            process: Process::current(),
             #[cfg(feature = "grpc-tls")]
             tls: None,
         }
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn on_host(self, process: Option<Arc<Process>>) -> Self {
+        Self { process, ..self }
     }
 
     /// Sets the time limit for opening a connection. The default is [`CONNECT_TIMEOUT`].
@@ -264,6 +279,23 @@ impl GrpcConnector {
         if !peer.pins.is_empty() && !peer.is_tls() {
             return Err("a server proves its key (GrpcPeer::key) only with TLS; call it at an https address".into());
         }
+        #[cfg(feature = "testing")]
+        if let Some(process) = &self.process {
+            if peer.is_tls() || peer.socket.is_some() {
+                return Err(
+                    "a simulation has neither TLS nor Unix sockets; use an http address".into(),
+                );
+            }
+            let to = peer
+                .address
+                .map_or_else(|| process.resolve(peer.host(), peer.port()), Ok)?;
+            let socket = process.connect(Protocol::Tcp, to, Default::default()).await;
+            let socket = socket.map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
+            let settings = self.settings(peer, Some(socket.address()));
+            let opened =
+                GrpcConnection::open(SimulatedTcp::new(socket), settings, self.ping_rules.clone());
+            return Box::pin(Arc::clone(process).run(opened)).await;
+        }
         #[cfg(unix)]
         if let Some(path) = &peer.socket {
             let stream = tokio::net::UnixStream::connect(&**path).await?;
@@ -287,6 +319,10 @@ impl GrpcConnector {
     }
 
     fn proxy(&self, peer: &GrpcPeer) -> Result<Option<Proxy>, String> {
+        #[cfg(feature = "testing")]
+        if self.process.is_some() {
+            return Ok(None);
+        }
         if self.uses_proxy {
             peer.find_proxy()
         } else {
@@ -403,6 +439,13 @@ impl Connect for GrpcConnector {
         // Often only the proxy can look the name up.
         if !matches!(self.proxy(peer), Ok(None)) {
             return None;
+        }
+        #[cfg(feature = "testing")]
+        if let Some(process) = &self.process {
+            let found = process
+                .resolve(peer.host(), peer.port())
+                .map(|it| vec![peer.clone().at(it)]);
+            return Some(Box::pin(async { Ok(found?) }));
         }
         let peer = peer.clone();
         Some(Box::pin(async move {

@@ -48,7 +48,7 @@ where
             attempts.push(async move { (address, attempt.await) });
             delay.as_mut().reset(Instant::now() + ATTEMPT_DELAY);
         }
-        is_due = tokio::select! {
+        is_due = select! {
             ended = attempts.next() => match ended {
                 Some((_, Ok(connection))) => return Ok(connection),
                 Some((address, Err(error))) => {

@@ -12,11 +12,12 @@ use h2::{
     SendStream,
     client::{ResponseFuture, SendRequest},
 };
-use tokio::{runtime::Handle, task::AbortHandle};
+use tokio::task::AbortHandle;
 
 use super::call::{MessageOptions, Origin, PendingCall, encode_head, encode_request};
 use crate::{
     call::{Request, Response},
+    platform::Handle,
     status::Result,
     transport::grpc::{
         http2::{Head, Incoming, Pump, ReceiveBuffer, RecvBody},

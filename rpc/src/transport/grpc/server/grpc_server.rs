@@ -25,6 +25,7 @@ use super::{
     shutdown::MaxAge,
     state::{ServerState, TonicService},
 };
+use crate::platform;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
@@ -276,7 +277,7 @@ impl GrpcServer {
         GrpcHandle {
             shared,
             local_addr,
-            accepting: tokio::spawn(accepting),
+            accepting: platform::spawn(accepting),
             stop,
         }
     }
@@ -384,10 +385,10 @@ async fn accept_all<L: Listener>(
     });
     let failed: LogLimiter = LogLimiter::new();
     let until = loop {
-        tokio::select! {
+        select! {
             accepted = listener.accept() => match accepted {
                 Ok((io, peer)) => {
-                    tokio::spawn(accept(shared.open(), security.clone(), io, peer));
+                    platform::spawn(accept(shared.open(), security.clone(), io, peer));
                 }
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
@@ -407,7 +408,7 @@ async fn accept_all<L: Listener>(
     while Instant::now() < enough {
         match timeout(LAST_ACCEPT, listener.accept()).await {
             Ok(Ok((io, peer))) => {
-                tokio::spawn(accept(shared.open(), security.clone(), io, peer));
+                platform::spawn(accept(shared.open(), security.clone(), io, peer));
             }
             Ok(Err(error)) if is_of_one_connection(&error) => {}
             Ok(Err(_)) | Err(_) => break,

@@ -22,6 +22,7 @@ use super::{
     shutdown::STALL_TIMEOUT,
     state::{OpenConnection, ServerState},
 };
+use crate::platform;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{call::HttpCaller, status::OneLine};
@@ -54,7 +55,7 @@ where
     let shared = open.shared().clone();
     let address = peer.clone();
     let (pending, evicted) = shared.pending_connections.add(ClientGroup::of(&peer));
-    tokio::select! {
+    select! {
         begun = begin(open, pending, security, io, peer) => if let Err(error) = begun {
             tracing::debug!(peer = %address, error = %OneLine(&error), "a connection ended before its first call");
         },
@@ -91,7 +92,7 @@ where
         () = shut_down(&mut server, Some(time_for_silence)) => return Err(was_shut_down()),
     }
     pending.mark_active();
-    tokio::select! {
+    select! {
         begun = shake_hands(open, pending, security, io, peer, socket) => begun,
         () = shut_down(&mut server, None) => Err(was_shut_down()),
     }
@@ -170,7 +171,7 @@ where
     drop(pending);
     #[cfg(feature = "grpc-web")]
     if shared.web.is_some() && !io.is_http2() {
-        tokio::spawn(async move {
+        platform::spawn(async move {
             http1::serve(open.shared(), io, peer, socket).await;
             drop((place, accounts, open));
         });
@@ -179,7 +180,7 @@ where
     // Clients of Unix sockets have no host name to send, and may send the path of the socket instead.
     let io = PathAuthority::new(io, matches!(peer, Peer::Unknown));
     let connection = in_time(config.handshake_timeout, http2::open(shared, io)).await?;
-    tokio::spawn(async move {
+    platform::spawn(async move {
         tracing::debug!(%peer, "a connection was opened");
         http2::serve(open.shared(), connection, peer.clone(), socket).await;
         tracing::debug!(%peer, "a connection ended");

@@ -80,7 +80,7 @@ where
     let mut drains = false;
     let mut idle = active.clone();
     loop {
-        tokio::select! {
+        select! {
             end = &mut http1 => {
                 if let Err(error) = end {
                     tracing::debug!(peer = %connection.peer, error = %OneLine(&error), "a connection broke");
@@ -157,7 +157,7 @@ async fn overdue(activity: &mut watch::Receiver<Activity>) {
                 Activity::Answering(None) | Activity::Idle => pending().await,
             }
         };
-        tokio::select! {
+        select! {
             () = late => return,
             changed = activity.changed() => if changed.is_err() {
                 return pending().await;
@@ -173,7 +173,7 @@ async fn overdue(activity: &mut watch::Receiver<Activity>) {
 async fn unread(calls: &mut watch::Receiver<Weak<InFlight>>) -> usize {
     loop {
         let call = calls.borrow_and_update().clone();
-        tokio::select! {
+        select! {
             limit = unread_over_limit(call) => return limit,
             changed = calls.changed() => if changed.is_err() {
                 return pending().await;

@@ -31,6 +31,7 @@ use super::{
     state::ServerState,
     unary::Unary,
 };
+use crate::platform;
 use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
     call::Peer,
@@ -177,7 +178,7 @@ where
             }
             Poll::Ready(Some(Ok(())))
         });
-        tokio::select! {
+        select! {
             accepted = accepted => match accepted {
                 Some(Ok(())) => {
                     // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
@@ -229,12 +230,12 @@ fn start_batch(
     connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
 ) {
-    let (begun, accounts) = (std::time::Instant::now(), &connection.accounts);
+    let (begun, accounts) = (platform::Instant::now(), &connection.accounts);
     while let Some((mut request, respond)) = batch.pop_front() {
         if let Some(until) = shutdown.on_call() {
             request.body_mut().may_stall();
             let call = serve_call(Arc::clone(connection), request, respond);
-            tokio::spawn(async move {
+            platform::spawn(async move {
                 sleep_until(until).await;
                 call.await;
             });

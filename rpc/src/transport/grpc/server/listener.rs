@@ -13,6 +13,8 @@ use tokio::{
 #[cfg(target_os = "linux")]
 use crate::status::OneLine;
 use crate::{call::Peer, explain::not_bound};
+#[cfg(feature = "testing")]
+use crate::{platform::simulated::Listening, transport::grpc::socket::SimulatedTcp};
 
 /// Number of connections that the operating system queues until the server accepts them. Linux limits it to `net.core.somaxconn`.
 pub(crate) const BACKLOG: u32 = 4096;
@@ -144,6 +146,25 @@ fn enable_tcp_keepalive(stream: &TcpStream) {
         .with_interval(Duration::from_secs(5))
         .with_retries(2);
     let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
+}
+
+#[cfg(feature = "testing")]
+impl Listener for Listening {
+    type Io = SimulatedTcp;
+
+    async fn accept(&mut self) -> io::Result<(SimulatedTcp, Peer)> {
+        let (socket, _) = self
+            .backlog
+            .recv()
+            .await
+            .ok_or(io::ErrorKind::NotConnected)?;
+        let peer = Peer::Address(socket.peer().address());
+        Ok((SimulatedTcp::new(socket), peer))
+    }
+
+    fn local_addr(&self) -> Option<SocketAddr> {
+        Some(self.address)
+    }
 }
 
 #[cfg(unix)]

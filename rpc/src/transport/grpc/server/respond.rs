@@ -16,6 +16,7 @@ use super::{
     connection::{ConnectionContext, ResponseBody, grace_period_over, response_not_read},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
 };
+use crate::platform;
 use crate::transport::grpc::{
     http2::{Pump, RecvBody},
     socket::LINGER,
@@ -28,7 +29,7 @@ pub(super) fn start(call: impl Future<Output = ()> + Send + 'static) {
     let mut call = Box::pin(call);
     let cx = &mut Context::from_waker(Waker::noop());
     if call.as_mut().poll(cx).is_pending() {
-        tokio::spawn(call);
+        platform::spawn(call);
     }
 }
 

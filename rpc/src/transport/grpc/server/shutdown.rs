@@ -12,7 +12,7 @@ use crate::{
     dispatch::BoxFuture,
     link::drain_begins,
     peers::Session,
-    random::random_u64,
+    platform::random_u64,
     transport::grpc::{config::UNKNOWN_PEER_TIME, socket::LINGER},
 };
 
@@ -154,7 +154,7 @@ impl ConnectionShutdown {
     pub(crate) async fn next(&mut self) -> Step {
         loop {
             let next = self.due();
-            tokio::select! {
+            select! {
                 until = &mut self.server, if !self.server_ends => {
                     self.server_ends = true;
                     self.begin();

@@ -15,6 +15,7 @@ use super::{
     in_flight::{Chunk, InFlight, UNWATCHED_BYTES},
     respond::{cannot_send, respond_with, start, unless_ended},
 };
+use crate::platform;
 use crate::{
     call::{Body, Response},
     metadata::Metadata,
@@ -98,7 +99,7 @@ impl Unary {
             Started::Done(result) => finish(connection, respond, call, result),
             Started::Waits(handler) => {
                 let connection = Arc::clone(connection);
-                tokio::spawn(async move {
+                platform::spawn(async move {
                     if let Some(result) =
                         unless_ended(&connection, &mut respond, &call, handler).await
                     {

@@ -5,6 +5,11 @@ mod linger;
 mod path_authority;
 mod ping_ack;
 mod rewind;
+#[cfg(feature = "testing")]
+mod simulated;
+
+#[cfg(feature = "testing")]
+pub(super) use simulated::SimulatedTcp;
 
 pub(super) use self::{
     linger::{LINGER, ReturnOnDrop, linger},

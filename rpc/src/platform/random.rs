@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::platform::random_seed;
+use super::current::random_seed;
 
 thread_local! {
     static STATE: Cell<u64> = Cell::new(random_seed());
@@ -14,6 +14,12 @@ pub(crate) fn random_u64() -> u64 {
     let number = generator.next_u64();
     STATE.set(generator.state);
     number
+}
+
+/// Makes the numbers of this thread repeatable.
+#[cfg(feature = "testing-browser")]
+pub(crate) fn seed_thread(seed: u64) {
+    STATE.set(seed);
 }
 
 /// The generator [SplitMix64](https://prng.di.unimi.it/splitmix64.c). The same seed always produces the same numbers.

@@ -1,0 +1,309 @@
+//! [`World`]: hosts, routes, the queue of events, and the order in which tasks run.
+
+use std::{
+    any::Any,
+    cell::RefCell,
+    collections::BTreeMap,
+    fmt::{self, Write as _},
+    mem,
+    net::{IpAddr, Ipv4Addr},
+    pin::Pin,
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Wake, Waker},
+    time::Duration,
+};
+
+use futures_util::task::AtomicWaker;
+use tokio::{
+    task::AbortHandle,
+    time::{Instant, Sleep},
+};
+
+use crate::platform::random_u64;
+
+/// State of a simulation. Only one thread uses it; the locks make its handles `Send`.
+pub(crate) struct World {
+    start: Instant,
+    /// The current process of each host.
+    hosts: Mutex<Vec<Arc<Process>>>,
+    routes: Mutex<BTreeMap<(usize, usize), Route>>,
+    events: Mutex<BTreeMap<(Instant, u64), Event>>,
+    woken: Mutex<Vec<Arc<Task>>>,
+    driver: AtomicWaker,
+    ids: AtomicU64,
+    timeline: Mutex<String>,
+    /// The ports and connections. `port` defines their type.
+    pub(super) network: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
+}
+
+type Event = Box<dyn FnOnce() + Send>;
+
+/// One direction between two hosts.
+#[derive(Clone, Copy)]
+pub(crate) struct Route {
+    pub(crate) delay: Duration,
+    pub(crate) bytes_per_second: Option<u64>,
+    pub(crate) is_blocked: bool,
+    pub(super) busy_until: Option<Instant>,
+}
+
+impl Default for Route {
+    fn default() -> Self {
+        Self {
+            delay: Duration::from_millis(1),
+            bytes_per_second: None,
+            is_blocked: false,
+            busy_until: None,
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            start: Instant::now(),
+            hosts: Mutex::default(),
+            routes: Mutex::default(),
+            events: Mutex::default(),
+            woken: Mutex::default(),
+            driver: AtomicWaker::new(),
+            ids: AtomicU64::new(0),
+            timeline: Mutex::default(),
+            network: Mutex::default(),
+        })
+    }
+
+    /// Returns the process of the host with this name. Adds the host if it is new.
+    pub(crate) fn host(self: &Arc<Self>, name: &str) -> Arc<Process> {
+        self.find(|it| it.name == name).unwrap_or_else(|| {
+            let mut hosts = lock(&self.hosts);
+            let process = Process::new(self, hosts.len(), name);
+            hosts.push(Arc::clone(&process));
+            process
+        })
+    }
+
+    pub(crate) fn process(&self, host: usize) -> Arc<Process> {
+        Arc::clone(&lock(&self.hosts)[host])
+    }
+
+    pub(crate) fn find(&self, is_wanted: impl Fn(&Process) -> bool) -> Option<Arc<Process>> {
+        lock(&self.hosts).iter().find(|it| is_wanted(it)).cloned()
+    }
+
+    pub(crate) fn route<T>(
+        &self,
+        from: usize,
+        to: usize,
+        access: impl FnOnce(&mut Route) -> T,
+    ) -> T {
+        access(lock(&self.routes).entry((from, to)).or_default())
+    }
+
+    pub(crate) fn heal(&self) {
+        lock(&self.routes).clear();
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.ids.fetch_add(1, Relaxed)
+    }
+
+    /// Schedules an event. Events with the same time run in the order of these calls.
+    pub(super) fn at(&self, time: Instant, event: impl FnOnce() + Send + 'static) {
+        lock(&self.events).insert((time, self.next_id()), Box::new(event));
+        self.driver.wake();
+    }
+
+    /// Runs the events that are due, and passes the woken tasks to tokio.
+    pub(crate) fn drive(&self, mut timer: Pin<&mut Sleep>, cx: &mut Context<'_>) {
+        let now = Instant::now();
+        while let Some(event) = self.next_event(now) {
+            event();
+        }
+        // tokio's `watch` wakes its receivers in a random order, so the seed must decide the order
+        // here. Different seeds then also try different schedules.
+        let mut woken = mem::take(&mut *lock(&self.woken));
+        woken.sort_by_key(|task| task.id);
+        while !woken.is_empty() {
+            let task = woken.swap_remove((random_u64() % woken.len() as u64) as usize);
+            task.is_woken.store(false, Relaxed);
+            task.waker.wake();
+        }
+        self.driver.register(cx.waker());
+        if let Some(((next, _), _)) = lock(&self.events).first_key_value() {
+            timer.as_mut().reset(*next);
+            if timer.poll(cx).is_ready() {
+                self.driver.wake();
+            }
+        }
+    }
+
+    fn next_event(&self, now: Instant) -> Option<Event> {
+        Some(
+            lock(&self.events)
+                .first_entry()
+                .filter(|it| it.key().0 <= now)?
+                .remove(),
+        )
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.start.elapsed()
+    }
+
+    pub(crate) fn timeline(&self) -> String {
+        lock(&self.timeline).clone()
+    }
+
+    /// Breaks the cycles of references, after the runtime has dropped its tasks.
+    pub(crate) fn end(&self) {
+        let network = lock(&self.network).take();
+        drop(network);
+        loop {
+            // Dropping an event can close a connection, which adds an event.
+            let events = mem::take(&mut *lock(&self.events));
+            if events.is_empty() {
+                break;
+            }
+        }
+        lock(&self.woken).clear();
+        lock(&self.hosts).clear();
+    }
+}
+
+/// The program on a host, from its start until it crashes.
+pub(crate) struct Process {
+    pub(crate) world: Arc<World>,
+    pub(crate) host: usize,
+    pub(crate) name: String,
+    is_alive: AtomicBool,
+    is_frozen: AtomicBool,
+    pub(super) tasks: Mutex<BTreeMap<u64, Arc<Task>>>,
+}
+
+thread_local! {
+    static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
+}
+
+impl Process {
+    fn new(world: &Arc<World>, host: usize, name: &str) -> Arc<Self> {
+        Arc::new(Self {
+            world: Arc::clone(world),
+            host,
+            name: name.to_owned(),
+            is_alive: AtomicBool::new(true),
+            is_frozen: AtomicBool::new(false),
+            tasks: Mutex::default(),
+        })
+    }
+
+    /// Returns the process whose code is running, or `None` outside of a simulation.
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(|it| it.borrow().clone()).ok()?
+    }
+
+    pub(crate) fn enter(self: &Arc<Self>) -> Entered {
+        Entered(CURRENT.replace(Some(Arc::clone(self))))
+    }
+
+    /// Returns the address of the host, in the range for benchmarks (RFC 2544).
+    pub(crate) fn ip(&self) -> IpAddr {
+        Ipv4Addr::from(0xC612_0001 + self.host as u32).into()
+    }
+
+    pub(super) fn is_alive(&self) -> bool {
+        self.is_alive.load(Relaxed)
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        self.is_frozen.load(Relaxed)
+    }
+
+    pub(crate) fn set_frozen(&self, is_frozen: bool) {
+        self.is_frozen.store(is_frozen, Relaxed);
+        lock(&self.tasks).values().for_each(Wake::wake_by_ref);
+    }
+
+    /// Aborts all tasks, and gives the host a new process. The destructors of the tasks still run,
+    /// but the network takes nothing from a dead process.
+    pub(crate) fn crash(&self) {
+        self.is_alive.store(false, Relaxed);
+        self.is_frozen.store(false, Relaxed);
+        lock(&self.world.hosts)[self.host] = Self::new(&self.world, self.host, &self.name);
+        let tasks = mem::take(&mut *lock(&self.tasks));
+        tasks
+            .values()
+            .filter_map(|it| it.abort.get())
+            .for_each(AbortHandle::abort);
+    }
+
+    /// Returns the places in the source at which the running tasks were started.
+    pub(crate) fn tasks(&self) -> Vec<String> {
+        lock(&self.tasks)
+            .values()
+            .map(|it| it.origin.to_string())
+            .collect()
+    }
+
+    /// Adds a line to the timeline.
+    pub(crate) fn note(&self, text: impl fmt::Display) {
+        let (seconds, text) = (self.world.elapsed().as_secs_f64(), text.to_string());
+        let _ = writeln!(
+            lock(&self.world.timeline),
+            "{seconds:9.3}  {:<10} {text}",
+            self.name
+        );
+    }
+}
+
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+// Public types that contain a process have this auto trait without the feature `testing`.
+impl std::panic::RefUnwindSafe for Process {}
+
+/// Restores the previous process when it is dropped.
+pub(crate) struct Entered(Option<Arc<Process>>);
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        CURRENT.set(self.0.take());
+    }
+}
+
+/// A task of a process. As a waker, it queues the task for [`World::drive`].
+pub(super) struct Task {
+    pub(super) id: u64,
+    pub(super) process: Arc<Process>,
+    pub(super) origin: &'static std::panic::Location<'static>,
+    /// The waker of tokio.
+    pub(super) waker: AtomicWaker,
+    pub(super) abort: OnceLock<AbortHandle>,
+    pub(super) is_woken: AtomicBool,
+}
+
+impl Task {
+    pub(super) fn to_waker(self: &Arc<Self>) -> Waker {
+        Arc::clone(self).into()
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        if !self.is_woken.swap(true, Relaxed) {
+            let world = &self.process.world;
+            lock(&world.woken).push(Arc::clone(&self));
+            world.driver.wake();
+        }
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,384 @@
+//! Generates a scenario: rounds of calls around a few faults, a recovery, and an orderly end.
+
+use std::time::Duration;
+
+use blixard_rpc::{
+    Result,
+    runner::{Carry, MigrationStrategy, Prefer},
+    testing::Simulation,
+};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    calls::{All, Caller},
+    ledger::{Kind, Ledger, Node, RECOVERY, SECOND},
+    nodes::{Client, Server, Style, layered, members},
+};
+
+/// Returns the timeline and the violations.
+pub async fn run(sim: Simulation) -> Result<(String, Vec<String>)> {
+    let ledger = Ledger::new(sim);
+    let mut it = Scenario {
+        ledger: ledger.clone(),
+        servers: Vec::new(),
+        clients: Vec::new(),
+        subscriptions: Vec::new(),
+        repairs: Vec::new(),
+        frozen: Vec::new(),
+    };
+    for node in 0..ledger.servers {
+        it.servers.push(Server::start(&ledger, node).await);
+    }
+    for node in ledger.servers..ledger.hosts.len() {
+        it.clients
+            .push(Client::start(&ledger, node, ledger.pick(&Style::ALL), &it.servers).await);
+    }
+    sleep(SECOND).await;
+    for _ in 0..ledger.random(1..3) {
+        it.work().await;
+        for _ in 0..ledger.random(1..4) {
+            it.fault().await;
+            it.work().await;
+            sleep(ledger.pick(&[0, 0, 1, 4, 8, 25, 90]) * SECOND).await;
+        }
+        it.repair();
+        it.work().await;
+        sleep(RECOVERY + 6 * SECOND).await;
+    }
+    it.work().await;
+    it.end().await;
+    let violations = ledger.facts().violations.clone();
+    Ok((ledger.timeline(), violations))
+}
+
+struct Scenario {
+    ledger: Ledger,
+    servers: Vec<Server>,
+    clients: Vec<Client>,
+    subscriptions: Vec<(Node, JoinHandle<()>)>,
+    /// Record the ends of the current faults.
+    repairs: Vec<Box<dyn FnOnce()>>,
+    frozen: Vec<Node>,
+}
+
+impl Scenario {
+    /// Starts a few operations, and leaves them running.
+    async fn work(&mut self) {
+        let ledger = self.ledger.clone();
+        for _ in 0..ledger.random(2..10) {
+            let at = ledger.below(self.clients.len());
+            let is_reverse = self.clients[at].style.offers() && ledger.below(2) == 0;
+            let caller = if is_reverse {
+                self.reverse(at)
+            } else {
+                self.forward(at)
+            };
+            let (from, group) = (
+                caller.from,
+                self.clients[at].group.clone().filter(|_| !is_reverse),
+            );
+            let host = &ledger.hosts[from];
+            match (ledger.below(14), group) {
+                (0 | 1, _) => drop(host.spawn(caller.post())),
+                (2 | 3, _) => drop(host.spawn(caller.flush(false))),
+                (4, _) if self.subscriptions.len() < 4 => {
+                    self.subscriptions.push((from, host.spawn(caller.follow())))
+                }
+                (5, Some(group)) => drop(host.spawn(caller.quorum(group))),
+                (6, Some(group)) => drop(host.spawn(caller.broadcast(All::Members(group)))),
+                (6, _) if is_reverse => drop(
+                    host.spawn(caller.broadcast(All::Agents(self.servers[from].peers.clone()))),
+                ),
+                _ => drop(host.spawn(caller.call())),
+            }
+            sleep(Duration::from_millis(
+                ledger.pick(&[0, 0, 1, 2, 3, 20, 400]),
+            ))
+            .await;
+        }
+    }
+
+    fn forward(&self, at: usize) -> Caller {
+        let (ledger, client) = (&self.ledger, &self.clients[at]);
+        let channel = client
+            .group
+            .as_ref()
+            .filter(|_| ledger.below(2) == 0 && !client.is_closed)
+            .map_or_else(|| client.channel.clone(), |it| it.channel());
+        Caller {
+            ledger: ledger.clone(),
+            from: ledger.servers + at,
+            to: client.servers.clone(),
+            channel: layered(ledger, channel, &client.metrics),
+            posted: client.posted.clone(),
+            metrics: client.metrics.clone(),
+            is_duplex: client.style.offers(),
+            is_closed: client.is_closed,
+        }
+    }
+
+    fn reverse(&self, at: usize) -> Caller {
+        let (ledger, client) = (&self.ledger, &self.clients[at]);
+        let from = if client.group.is_some() {
+            ledger.below(ledger.servers)
+        } else {
+            client.servers[0]
+        };
+        let (server, to) = (&self.servers[from], ledger.servers + at);
+        let channel = server.peers.channel(ledger.hosts[to].key().public());
+        Caller {
+            ledger: ledger.clone(),
+            from,
+            to: vec![to],
+            channel: layered(ledger, channel, &server.metrics),
+            posted: server.posted[to].clone(),
+            metrics: server.metrics.clone(),
+            is_duplex: true,
+            is_closed: client.is_closed || !client.servers.contains(&from),
+        }
+    }
+
+    async fn fault(&mut self) {
+        let ledger = self.ledger.clone();
+        let at = ledger.below(self.clients.len());
+        let (client, server) = (ledger.servers + at, ledger.pick(&self.clients[at].servers));
+        let pair @ [node, _] = ledger.pick(&[[client, server], [server, client]]);
+        let [one, other] = pair.map(|it| &ledger.hosts[it]);
+        let is_awake = !pair.iter().any(|it| self.frozen.contains(it));
+        match ledger.below(16) {
+            kind @ 0..=4 => {
+                self.lasting(pair, Kind::Outage);
+                match kind {
+                    0 => ledger.partition(one, other),
+                    1 => ledger.block(one, other),
+                    2 => ledger.delay(
+                        one,
+                        other,
+                        Duration::from_millis(ledger.pick(&[20, 150, 700])),
+                    ),
+                    3 => ledger.throttle(one, other, ledger.pick(&[10_000, 300_000])),
+                    _ => ledger.reset(one, other),
+                }
+            }
+            5 | 6 => {
+                self.lasting([node; 2], Kind::Outage);
+                self.frozen.push(node);
+                one.freeze();
+            }
+            7 | 8 => self.crash(node).await,
+            9 | 10 if is_awake => {
+                let ended = ledger.trouble([server; 2], Kind::Restart);
+                ledger.hosts[client].spawn(self.forward(at).load());
+                sleep(Duration::from_millis(ledger.random(100..200))).await;
+                ledger.note(format!("restarts server{server}"));
+                ledger.hosts[server]
+                    .run(self.servers[server].serving.take().unwrap().shutdown())
+                    .await;
+                // The last packets leave before the process ends.
+                sleep(SECOND / 10).await;
+                ledger.hosts[server].crash();
+                self.servers[server] = Server::start(&ledger, server).await;
+                ended();
+            }
+            11 => {
+                let (fails, reports) = ledger.pick(&[(true, true), (true, false), (false, true)]);
+                ledger.note(format!(
+                    "server{server} is sick: fails {fails}, reports {reports}"
+                ));
+                self.lasting([server; 2], Kind::Sick { fails, reports });
+                if self.clients[at].group.is_some() {
+                    ledger.hosts[client].spawn(self.forward(at).load());
+                    sleep(4 * SECOND).await;
+                }
+            }
+            12 if is_awake => self.migrate(server),
+            13 if is_awake => self.close(at),
+            14 if is_awake => {
+                ledger.trouble(pair, Kind::Outage)();
+                self.servers[server]
+                    .peers
+                    .close(ledger.hosts[client].key().public(), "kicked");
+            }
+            _ if is_awake => self.regroup(at),
+            _ => {}
+        }
+    }
+
+    fn lasting(&mut self, nodes: [Node; 2], kind: Kind) {
+        self.repairs
+            .push(Box::new(self.ledger.trouble(nodes, kind)));
+    }
+
+    /// Kills a node, which returns with the same key.
+    async fn crash(&mut self, node: Node) {
+        let ledger = &self.ledger.clone();
+        let ended = ledger.trouble([node; 2], Kind::Outage);
+        if node >= ledger.servers && ledger.below(2) == 0 {
+            ledger.hosts[node].firewall();
+        }
+        ledger.hosts[node].crash();
+        self.frozen.retain(|it| *it != node);
+        sleep(ledger.pick(&[0, 1, 7]) * SECOND).await;
+        match node.checked_sub(ledger.servers) {
+            None => self.servers[node] = Server::start(ledger, node).await,
+            Some(at) => {
+                self.clients[at] =
+                    Client::start(ledger, node, self.clients[at].style, &self.servers).await;
+                self.dismiss_others(at);
+            }
+        }
+        ended();
+    }
+
+    /// Moves the services to one transport. Only dual channels can follow.
+    fn migrate(&mut self, server: Node) {
+        let carry = self.ledger.pick(&[Carry::Iroh, Carry::Grpc]);
+        self.ledger
+            .note(format!("moves server{server} to {carry:?}"));
+        for at in 0..self.clients.len() {
+            if !self.clients[at].style.is_dual() {
+                self.lasting([server, self.ledger.servers + at], Kind::Outage);
+            }
+        }
+        self.servers[server]
+            .serving
+            .as_ref()
+            .unwrap()
+            .apply(MigrationStrategy::new(carry))
+            .unwrap();
+    }
+
+    fn close(&mut self, at: usize) {
+        let caller = Caller {
+            channel: self.clients[at].channel.clone(),
+            ..self.forward(at)
+        };
+        let (ledger, node) = (self.ledger.clone(), caller.from);
+        self.clients[at].is_closed = true;
+        // This fault has no end.
+        drop(ledger.trouble([node; 2], Kind::Outage));
+        self.ledger.hosts[node].spawn(async move {
+            caller.flush(true).await;
+            for server in 0..ledger.servers {
+                ledger
+                    .facts()
+                    .dismissed
+                    .entry((node, server))
+                    .or_insert(ledger.elapsed());
+            }
+        });
+    }
+
+    fn regroup(&mut self, at: usize) {
+        let (ledger, client) = (&self.ledger, &mut self.clients[at]);
+        let Some(group) = client.group.as_ref().filter(|_| !client.is_closed) else {
+            return;
+        };
+        let (servers, targets) = members(ledger, client.style, &self.servers);
+        let node = ledger.servers + at;
+        ledger.note(format!("sets the members of client{node} to {servers:?}"));
+        ledger.trouble([node; 2], Kind::Outage)();
+        group.set(targets).unwrap();
+        // These may move to servers whose faults their checks do not know.
+        self.subscriptions
+            .iter()
+            .filter(|it| it.0 == node && !servers.iter().all(|it| client.servers.contains(it)))
+            .for_each(|it| it.1.abort());
+        client.servers = servers;
+        self.dismiss_others(at);
+    }
+
+    fn dismiss_others(&self, at: usize) {
+        let (node, dismissed) = (self.ledger.servers + at, &mut self.ledger.facts().dismissed);
+        for server in 0..self.servers.len() {
+            if self.clients[at].servers.contains(&server) {
+                dismissed.remove(&(node, server));
+            } else {
+                dismissed
+                    .entry((node, server))
+                    .or_insert(self.ledger.elapsed());
+            }
+        }
+    }
+
+    fn repair(&mut self) {
+        self.ledger.heal();
+        self.frozen
+            .drain(..)
+            .for_each(|it| self.ledger.hosts[it].thaw());
+        for serving in self.servers.iter().flat_map(|it| &it.serving) {
+            serving
+                .apply(MigrationStrategy::new(Carry::Both(Prefer::Iroh)))
+                .unwrap();
+        }
+        self.repairs.drain(..).for_each(|it| it());
+    }
+
+    /// Closes or drops all channels, stops the servers, and checks that nothing is left.
+    async fn end(mut self) {
+        let ledger = self.ledger.clone();
+        sleep(2 * SECOND).await;
+        self.subscriptions.iter().for_each(|it| it.1.abort());
+        for at in 0..self.clients.len() {
+            self.check_states(at).await;
+            if ledger.below(2) == 0 {
+                self.close(at);
+            }
+        }
+        let mut metrics = Vec::from_iter(self.clients.drain(..).map(|it| it.metrics));
+        sleep(100 * SECOND).await;
+        for mut server in self.servers {
+            let left = (server.peers.len(), server.listed.lock().unwrap().len());
+            ledger.check(left == (0, 0), || {
+                format!("7: {left:?} sessions are left in the list and the events")
+            });
+            let stopped = timeout(SECOND, server.serving.take().unwrap().shutdown()).await;
+            ledger.check(stopped.is_ok(), || {
+                "8: an idle server does not stop".to_owned()
+            });
+            metrics.push(server.metrics);
+        }
+        sleep(5 * SECOND).await;
+        ledger.check(metrics.iter().all(|it| it.calls_in_flight() == 0), || {
+            "8: calls are still in flight".to_owned()
+        });
+        for host in ledger.hosts.iter() {
+            let (tasks, connections) = (host.tasks(), host.connections());
+            ledger.check(tasks.is_empty() && connections == 0, || {
+                format!("8: {host} keeps {connections} connections and the tasks {tasks:?}")
+            });
+        }
+    }
+
+    /// Replaces the connections of a client twice in quick succession, and counts them in its states.
+    async fn check_states(&self, at: usize) {
+        let (ledger, client) = (&self.ledger, &self.clients[at]);
+        let host = &ledger.hosts[ledger.servers + at];
+        let counts = || {
+            (
+                *client.connections.lock().unwrap(),
+                ledger
+                    .timeline()
+                    .lines()
+                    .filter(|it| it.contains(&format!("{host}    opens")))
+                    .count(),
+            )
+        };
+        let before = counts();
+        ledger.trouble([ledger.servers + at; 2], Kind::Outage)();
+        for _ in 0..2 {
+            ledger.reset(host, &ledger.hosts[client.servers[0]]);
+            host.spawn(self.forward(at).post());
+            sleep(SECOND / 30).await;
+        }
+        let opened = counts().1 - before.1;
+        sleep(SECOND).await;
+        let seen = counts().0 - before.0;
+        ledger.check(seen >= opened, || {
+            format!("7: {host} has opened {opened} connections, and its states show {seen}")
+        });
+    }
+}
