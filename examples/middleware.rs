@@ -73,6 +73,10 @@ impl<D: Dispatch> Dispatch for Saying<D> {
         self.0.resolve(path)
     }
 
+    fn destination(&self) -> Option<blixard_rpc::peers::Destination> {
+        self.0.destination()
+    }
+
     fn channel_state(&self) -> ChannelState {
         self.0.channel_state()
     }

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    events::Events,
+    connection::Events,
     explain::warn,
     observe::LogLimiter,
     server::Router,

@@ -12,19 +12,14 @@ use std::{
     time::Duration,
 };
 
-use futures_util::stream;
-
 use crate::{
     call::{Codec, Deliveries, Peer, Request, Response, Standing},
-    connectivity::ChannelState,
-    events::Events,
+    connection::ChannelState,
+    connection::{Destination, Events},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
-use crate::{
-    platform::{Instant, sleep},
-    size_limits::SizeLimits,
-};
+use crate::{platform::Instant, size_limits::SizeLimits};
 
 /// Carries calls: the central trait of this crate.
 ///
@@ -86,6 +81,14 @@ pub trait Dispatch: Send + Sync + 'static {
         ChannelState::Unknown
     }
 
+    /// Returns the destination below this dispatch. Client middleware forwards this method.
+    ///
+    /// With the default, [`Channel::flush`] covers only the calls through that channel, and
+    /// [`Channel::states`] has to sample the state.
+    fn destination(&self) -> Option<Destination> {
+        None
+    }
+
     /// Returns the limits that clients and servers apply to the calls that they pass to this dispatch.
     /// Client middleware forwards this method.
     fn size_limits(&self) -> SizeLimits {
@@ -116,6 +119,10 @@ impl<D: Dispatch> Dispatch for Arc<D> {
 
     fn channel_state(&self) -> ChannelState {
         (**self).channel_state()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        (**self).destination()
     }
 
     fn size_limits(&self) -> SizeLimits {
@@ -149,6 +156,12 @@ pub trait Layer: Send + Sync + 'static {
     fn permits(&self, peer: &Peer, path: &str) -> bool {
         let _ = (peer, path);
         true
+    }
+
+    /// Wraps the channel on which a server with this layer calls one of its clients.
+    #[doc(hidden)]
+    fn reverse(&self, channel: Channel) -> Channel {
+        channel
     }
 }
 
@@ -201,6 +214,13 @@ pub trait Connect: Send + Sync + 'static {
         let _ = connection;
         false
     }
+
+    /// Asks a member of a group whether it is serving. Returns `None` if it has no such service.
+    #[doc(hidden)]
+    fn is_serving(connection: &Self::Connection) -> BoxFuture<'_, Option<bool>> {
+        let _ = connection;
+        Box::pin(ready(None))
+    }
 }
 
 /// Source of a status of [`Connect::closed`]: the peer is silent, but may return. New calls wait for
@@ -223,37 +243,51 @@ impl std::error::Error for Silent {}
 pub struct Channel {
     inner: Arc<dyn Erased>,
     pub(crate) deliveries: Arc<Deliveries>,
-    sizes: SizeLimits,
+    /// `None` if the limits can change, because their server may not have started yet.
+    pub(crate) sizes: Option<SizeLimits>,
 }
 
 impl Channel {
     /// Erases the type of `dispatch`.
     pub fn new(dispatch: impl Dispatch) -> Self {
+        let deliveries = Arc::<Deliveries>::default();
+        if let Some(destination) = dispatch.destination() {
+            deliveries.bind(|| Some(destination));
+        }
         Self {
-            sizes: dispatch.size_limits(),
+            sizes: Some(dispatch.size_limits()),
             inner: Arc::new(dispatch),
-            deliveries: Arc::default(),
+            deliveries,
         }
     }
 
     /// Sets the limits for the messages and the metadata of calls through this channel.
     #[must_use]
     pub fn limits(self, sizes: SizeLimits) -> Self {
-        if sizes == self.sizes {
+        if Some(sizes) == self.sizes {
             return self;
         }
         Self {
             inner: Arc::new(Limited(self.inner, sizes)),
-            sizes,
+            sizes: Some(sizes),
             ..self
         }
     }
 
-    /// Waits until the server has handled the one-way calls that clients have made so far through this
-    /// channel and its clones. The deadlines of these calls limit the wait.
+    /// Puts a dispatch around this channel, which remains the same handle.
+    pub(crate) fn wrap<D: Dispatch>(self, wrap: impl FnOnce(Self) -> D) -> Self {
+        Self {
+            inner: Arc::new(wrap(self.clone())),
+            ..self
+        }
+    }
+
+    /// Waits until the server has handled the one-way calls that clients have made so far to the
+    /// destination of this channel, through any handle. The deadlines of these calls limit the wait.
     ///
     /// # Errors
-    /// Fails if one-way calls have failed since the last flush, with their number and the last status.
+    /// Fails if one-way calls have failed since the last flush of this channel or its clones, with their
+    /// number and the last status.
     ///
     /// # Cancel safety
     /// If the future is dropped, the calls continue, and the next flush reports their failures.
@@ -267,10 +301,11 @@ impl Channel {
     /// in flight continue, and keep their connection open.
     ///
     /// # Errors
-    /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
+    /// Returns the errors of [`flush`](Self::flush). A lost call of another handle also fails `close` if
+    /// a flush has reported it. The channel is closed in any case.
     pub async fn close(&self) -> Result<()> {
         let closed = self.close_channel().await;
-        self.flush().await.and(closed)
+        self.deliveries.flush_last().await.and(closed)
     }
 
     /// Returns whether the channel is connected, and on which path.
@@ -285,34 +320,25 @@ impl Channel {
     /// Returns the current [state](Self::state), and then its changes until the channel is closed or
     /// dropped.
     ///
-    /// The state is sampled ten times per second, so brief states can be missing. A reconnect is
-    /// always visible, because it changes the time in [`ChannelState::Connected`].
+    /// Each new connection appears as a [`ChannelState::Connected`], also if it has ended before it is read,
+    /// or if the channel has other connections. A slow reader can miss other brief states.
     pub fn states(&self) -> Events<ChannelState> {
-        let parts = (Arc::downgrade(&self.inner), Arc::clone(&self.deliveries));
+        let (inner, deliveries) = (
+            Arc::downgrade(&self.inner),
+            Arc::downgrade(&self.deliveries),
+        );
         let current = move || {
-            let (inner, deliveries) = (parts.0.upgrade()?, Arc::clone(&parts.1));
             Some(
                 Self {
-                    inner,
-                    deliveries,
-                    sizes: SizeLimits::new(),
+                    inner: inner.upgrade()?,
+                    deliveries: deliveries.upgrade()?,
+                    sizes: None,
                 }
                 .state(),
             )
         };
-        Events::new(stream::unfold(
-            (current, None),
-            |(current, last)| async move {
-                while last != Some(ChannelState::Closed) {
-                    let state = current()?;
-                    if last.as_ref() != Some(&state) {
-                        return Some((state.clone(), (current, Some(state))));
-                    }
-                    sleep(STATE_INTERVAL).await;
-                }
-                None
-            },
-        ))
+        let interval = self.destination().is_none().then_some(STATE_INTERVAL);
+        self.deliveries.destination().states(interval, current)
     }
 
     /// Calls [`Dispatch::dispatch_owned`] on the erased dispatch.
@@ -357,7 +383,11 @@ impl Dispatch for Channel {
 
     #[inline]
     fn size_limits(&self) -> SizeLimits {
-        self.sizes
+        self.sizes.unwrap_or_else(|| self.inner.sizes_erased())
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.inner.destination_erased()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
@@ -374,6 +404,7 @@ impl fmt::Debug for Channel {
     }
 }
 
+/// Interval at which the state is sampled behind a layer that does not forward its destination.
 const STATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A boxed future that can move between threads.
@@ -386,6 +417,8 @@ trait Erased: Send + Sync {
     fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor>;
     fn close_erased(&self) -> BoxFuture<'_, Result<()>>;
     fn state_erased(&self) -> ChannelState;
+    fn destination_erased(&self) -> Option<Destination>;
+    fn sizes_erased(&self) -> SizeLimits;
 }
 
 impl<D: Dispatch> Erased for D {
@@ -411,6 +444,14 @@ impl<D: Dispatch> Erased for D {
 
     fn state_erased(&self) -> ChannelState {
         self.channel_state()
+    }
+
+    fn destination_erased(&self) -> Option<Destination> {
+        self.destination()
+    }
+
+    fn sizes_erased(&self) -> SizeLimits {
+        self.size_limits()
     }
 }
 
@@ -444,5 +485,9 @@ impl Dispatch for Limited {
 
     fn channel_state(&self) -> ChannelState {
         self.0.state_erased()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.0.destination_erased()
     }
 }

@@ -144,22 +144,20 @@ pub mod transport;
 #[cfg_attr(doc, doc(hidden))]
 pub mod wire;
 
+#[cfg_attr(
+    not(all(feature = "iroh", feature = "grpc")),
+    allow(unused, reason = "each transport uses a part")
+)]
+mod admission;
 mod block_on;
-mod connectivity;
-mod events;
+mod connection;
 mod explain;
 #[cfg(any(feature = "iroh", all(feature = "config", feature = "grpc-tls")))]
 mod key_file;
 mod one_line;
 mod padded;
-mod places;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod proxy;
-#[cfg_attr(
-    not(all(feature = "iroh", feature = "grpc")),
-    allow(dead_code, reason = "each transport uses a part")
-)]
-mod quota;
 mod relay;
 mod retry;
 mod size_limits;

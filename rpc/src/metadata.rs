@@ -287,6 +287,9 @@ fn check_key(key: &str) -> Result<(), InvalidMetadata> {
     Ok(())
 }
 
+/// Key that marks the health checks of a group.
+pub(crate) const HEALTH_PROBE: &str = "blixard-health-probe";
+
 fn check_not_grpc(key: &str) -> Result<(), InvalidMetadata> {
     if key.starts_with("grpc-") {
         return Err(InvalidMetadata::KeyReserved(key.to_owned()));

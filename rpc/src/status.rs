@@ -5,7 +5,7 @@ use std::{error::Error as StdError, fmt, sync::Arc};
 use bytes::Bytes;
 
 pub use crate::one_line::OneLine;
-use crate::{code::Code, connectivity::ChannelState, metadata::Metadata};
+use crate::{code::Code, metadata::Metadata};
 
 /// The result of a call. The error type is [`Status`] by default.
 pub type Result<T, E = Status> = std::result::Result<T, E>;
@@ -238,11 +238,6 @@ impl Status {
     pub(crate) fn with_advice(mut self, advice: &str) -> Self {
         self.0.message = format!("{}; {advice}", self.0.message);
         self
-    }
-
-    /// Returns the state of a channel that has failed for this reason.
-    pub(crate) fn to_state(&self) -> ChannelState {
-        ChannelState::Failed(OneLine(self.message()).to_string())
     }
 
     /// Removes a refusal that belongs to another call.

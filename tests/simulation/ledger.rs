@@ -21,7 +21,7 @@ pub struct Ledger {
     sim: Simulation,
     pub servers: usize,
     pub hosts: Arc<[Host]>,
-    /// Limit for messages on all nodes.
+    /// Limit for messages on the servers. Clients allow more.
     pub max_bytes: usize,
     facts: Arc<Mutex<Facts>>,
 }

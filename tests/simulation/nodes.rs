@@ -199,7 +199,7 @@ async fn open<T: 'static>(
         settings = settings.offer_with(few_places(router(ledger, node, metrics)));
     }
     let host = &ledger.hosts[node];
-    host.run(settings.key(host.key()).limits(sizes(ledger)).lazy())
+    host.run(settings.key(host.key()).limits(sizes(ledger, node)).lazy())
         .await
         .unwrap()
 }
@@ -210,11 +210,15 @@ fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
         .add(HealthServer::new(worker.clone()))
         .add(WorkServer::new(worker))
         .layer(Measure::server(metrics))
-        .limits(sizes(ledger))
+        .limits(sizes(ledger, node))
 }
 
-fn sizes(ledger: &Ledger) -> SizeLimits {
-    SizeLimits::new().max_message_bytes(ledger.max_bytes)
+fn sizes(ledger: &Ledger, node: Node) -> SizeLimits {
+    SizeLimits::new().max_message_bytes(if node < ledger.servers {
+        ledger.max_bytes
+    } else {
+        1 << 20
+    })
 }
 
 /// With a low limit, a few calls fill a connection.

@@ -4,47 +4,30 @@
 //! it: it returns to the caller when a transport reports that the request is
 //! [queued](Delivery::queued), and leaves the rest to a task. Layers above see the call end there.
 //! Below, it is like a unary call, so that a refused call is sent again. Every channel on the way
-//! adds the call to its [`Deliveries`]. The [`Delivery`] travels in the request, so layers need not
+//! adds the call to the account of its [`Destination`]. The [`Delivery`] travels in the request, so layers need not
 //! know it.
 
 use std::{
-    collections::BTreeSet,
     mem,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use tokio::sync::Notify;
 
 use super::{Body, Executions, Expiry, Peer, Request, Response, Side};
 use crate::{
+    connection::{Deliveries, Destination},
     observe,
-    platform::Handle,
+    platform::{Handle, lock, sleep},
     status::{Result, Status},
 };
-
-/// The one-way calls of a channel or a client.
-#[derive(Default)]
-pub(crate) struct Deliveries {
-    is_closed: AtomicBool,
-    state: Mutex<State>,
-    on_end: Notify,
-}
-
-#[derive(Default)]
-struct State {
-    /// Number of the next call.
-    next: u64,
-    in_flight: BTreeSet<u64>,
-    failed: u64,
-    /// Value of `failed` at the end of the last flush.
-    reported: u64,
-    last_failure: Option<Status>,
-}
 
 impl Deliveries {
     /// Lets a call of any kind pass the channel.
@@ -60,70 +43,14 @@ impl Deliveries {
         }
         self.check_open()
     }
-
-    #[inline]
-    pub(crate) fn check_open(&self) -> Result<()> {
-        if self.is_closed() {
-            return Err(closed());
-        }
-        Ok(())
-    }
-
-    #[inline]
-    pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
-    }
-
-    /// Waits for the calls that have begun so far.
-    ///
-    /// # Errors
-    /// Fails if a call has failed since the last flush. Concurrent flushes all report it.
-    pub(crate) async fn flush(&self) -> Result<()> {
-        let reported = lock(&self.state).reported;
-        self.wait().await;
-        let mut state = lock(&self.state);
-        state.reported = state.failed;
-        let (Some(last), failed @ 1..) = (&state.last_failure, state.failed - reported) else {
-            return Ok(());
-        };
-        let message = match failed {
-            1 => format!("a one-way call failed: {}", last.message()),
-            _ => format!(
-                "{failed} one-way calls failed; the last one: {}",
-                last.message()
-            ),
-        };
-        Err(Status::new(last.code(), message).with_source(last.clone()))
-    }
-
-    /// Refuses further calls, and waits for the others. A later flush reports their failures.
-    pub(crate) async fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
-        self.wait().await;
-    }
-
-    async fn wait(&self) {
-        let end = lock(&self.state).next;
-        loop {
-            // Created before the check, so that no notification is missed.
-            let ended = self.on_end.notified();
-            if lock(&self.state)
-                .in_flight
-                .first()
-                .is_none_or(|first| *first >= end)
-            {
-                break;
-            }
-            ended.await;
-        }
-    }
 }
 
 /// A one-way call. It ends when this value is dropped.
 #[derive(Default)]
 pub(crate) struct Delivery {
-    /// The channels that the call has passed, and its number in each.
-    channels: Mutex<Vec<(Arc<Deliveries>, u64)>>,
+    /// The destinations of the call, and its number in each.
+    entries: Mutex<Vec<(Destination, u64)>>,
+    handles: Mutex<Vec<Arc<Deliveries>>>,
     /// Whether the call is being carried.
     is_claimed: AtomicBool,
     /// Runtime that completes the call. Set when the request is queued.
@@ -155,6 +82,7 @@ impl Delivery {
     {
         let this = Self::of(&request).unwrap_or_default();
         this.attach(&mut request);
+        let mut backlog = Backlog::of(&this, &request)?;
         // A layer above may give up this attempt, and make another one.
         let mut claim = Claim::new(&this);
         // For the layers above, all attempts below are one.
@@ -171,6 +99,7 @@ impl Delivery {
                 biased;
                 result = &mut call => return result.map(|()| queued()).inspect_err(refused),
                 () = this.on_queued.notified() => {}
+                Some(runtime) = OptionFuture::from(backlog.as_mut().map(Backlog::enter)) => break runtime,
             }
             if let Some(runtime) = lock(&this.runtime).take() {
                 break runtime;
@@ -191,6 +120,7 @@ impl Delivery {
                 }
                 claim.delivery.fail(status);
             }
+            drop(backlog);
             claim.end();
         });
         Ok(queued())
@@ -215,16 +145,10 @@ impl Delivery {
     }
 
     pub(crate) fn add_to(&self, deliveries: &Arc<Deliveries>) {
-        let mut channels = lock(&self.channels);
-        if !channels
-            .iter()
-            .any(|(known, _)| Arc::ptr_eq(known, deliveries))
-        {
-            let mut state = lock(&deliveries.state);
-            let number = state.next;
-            state.next += 1;
-            state.in_flight.insert(number);
-            channels.push((Arc::clone(deliveries), number));
+        let mut handles = lock(&self.handles);
+        if !handles.iter().any(|known| Arc::ptr_eq(known, deliveries)) {
+            handles.push(Arc::clone(deliveries));
+            deliveries.destination().begin(&mut lock(&self.entries));
         }
     }
 
@@ -235,15 +159,12 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        for (deliveries, number) in lock(&self.channels).drain(..) {
-            let mut state = lock(&deliveries.state);
-            state.in_flight.remove(&number);
-            if let Some(status) = self.failure.get() {
-                state.failed += 1;
-                state.last_failure = Some(status.clone());
-            }
-            drop(state);
-            deliveries.on_end.notify_waiters();
+        let failure = self.failure.get();
+        for handle in lock(&self.handles).iter().filter(|_| failure.is_some()) {
+            handle.own_failures.fetch_add(1, Ordering::Relaxed);
+        }
+        for (destination, number) in lock(&self.entries).drain(..) {
+            destination.end(number, failure);
         }
     }
 }
@@ -280,12 +201,61 @@ impl Drop for Claim {
     }
 }
 
-#[cold]
-fn closed() -> Status {
-    Status::failed_precondition("the channel was closed: connect again for further calls")
-        .with_not_accepted()
+/// Place of a call among those that wait for a stalled member or peer, without their callers. A caller
+/// that waited for it would keep its calls from all other peers.
+struct Backlog {
+    destination: Destination,
+    bytes: usize,
+    is_entered: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+impl Backlog {
+    /// Returns `None` if the caller waits until the call is queued.
+    fn of(delivery: &Delivery, request: &Request) -> Result<Option<Self>> {
+        let entries = lock(&delivery.entries);
+        let Some((destination, _)) = entries
+            .iter()
+            .find(|it| it.0.is_one_of_many())
+            .filter(|_| Handle::try_current().is_ok())
+        else {
+            return Ok(None);
+        };
+        if destination.account().backlog_bytes >= MAX_BACKLOG_BYTES {
+            return Err(Status::resource_exhausted(format!(
+"the peer takes no calls, and {MAX_BACKLOG_BYTES} bytes of one-way calls wait for it (`MAX_BACKLOG_BYTES`): wait for them with `flush`")).with_not_accepted());
+        }
+        let bytes = request.body.as_one().map_or(0, Bytes::len) + TASK_BYTES;
+        Ok(Some(Self {
+            destination: destination.clone(),
+            bytes,
+            is_entered: false,
+        }))
+    }
+
+    /// Resolves when the caller may leave. A stalled peer delays its callers only once.
+    async fn enter(&mut self) -> Handle {
+        if self.destination.account().backlog_bytes == 0 {
+            sleep(STALLED_AFTER).await;
+        }
+        self.destination.account().backlog_bytes += self.bytes;
+        self.is_entered = true;
+        Handle::current()
+    }
 }
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        if self.is_entered {
+            self.destination.account().backlog_bytes -= self.bytes;
+        }
+    }
+}
+
+/// Time without a place for a one-way call after which its peer counts as stalled.
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(5);
+
+/// Maximum size of the backlog of one destination.
+const MAX_BACKLOG_BYTES: usize = 4 << 20;
+
+/// Memory of a waiting call apart from its message.
+const TASK_BYTES: usize = 4096;

@@ -24,11 +24,12 @@ mod standing;
 mod wait;
 
 pub use crate::codec::Codec;
+pub(crate) use crate::connection::Deliveries;
 pub use certificate::Certificate;
 pub use context::Context;
 #[doc(hidden)]
 pub use context::IsContext;
-pub(crate) use delivery::{Deliveries, Delivery};
+pub(crate) use delivery::{Delivery, STALLED_AFTER};
 pub use error::CallError;
 #[doc(hidden)]
 pub use error::{Fallible, fails_with};
@@ -48,12 +49,12 @@ pub(crate) use payload::check_size;
 pub use payload::{Batch, Body, BodyStream, Sender, Streaming};
 pub(crate) use payload::{Coding, Compression, Encoded, check_metadata};
 pub use peer::Peer;
-pub(crate) use recall::{Recall, unless_recalled};
+pub(crate) use recall::{Recall, Unsent};
 pub use replay::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
 pub use request::{Method, Request};
 pub(crate) use resend::{Policy, send};
 pub use response::Response;
-pub(crate) use shutdown::{GRACE, Shutdown};
+pub(crate) use shutdown::{GRACE, Shutdown, Subscribed};
 pub use standing::Standing;
 pub use tokio::sync::mpsc::error::TrySendError;
 pub(crate) use wait::Wait;

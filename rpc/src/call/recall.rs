@@ -38,9 +38,9 @@ impl Recall {
         self.wanted.load(Ordering::SeqCst)
     }
 
-    /// Returns whether a transport has given a call back with this status.
-    pub(crate) fn has_caused(status: &Status) -> bool {
-        !status.was_accepted() && status.message() == RECALLED
+    /// Returns the value for the calls that this flag takes back.
+    pub(crate) fn calls(self: &Arc<Self>) -> Unsent {
+        Unsent(Some(Arc::clone(self)))
     }
 
     async fn wanted(&self) {
@@ -56,35 +56,37 @@ impl Recall {
     }
 }
 
-/// Waits for `needed`, which a call needs before any of it is sent, unless the call is taken back first.
-///
-/// # Errors
-/// Returns `UNAVAILABLE`, marked as not accepted, if the call is taken back, and otherwise the errors of `needed`.
-pub(crate) async fn unless_recalled<T>(
-    recall: Option<&Arc<Recall>>,
-    needed: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    let mut needed = pin!(needed);
-    let Some(recall) = recall else {
-        return needed.await;
-    };
-    // Boxed, so that calls without a flag do not pay for the size of this future.
-    let mut wanted = Box::pin(recall.wanted());
-    poll_fn(|cx| {
-        // Checked first: `needed` may have become ready just because other calls were taken back.
-        if wanted.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(Err(recalled()));
-        }
-        needed.as_mut().poll(cx)
-    })
-    .await
+/// The part of a request by which it waits for a connection, a place or a retry.
+#[derive(Clone, Debug)]
+pub(crate) struct Unsent(Option<Arc<Recall>>);
+
+impl Unsent {
+    /// A call that has no other route.
+    pub(crate) const KEPT: Self = Self(None);
+
+    /// Waits for `needed`, which a call needs before any of it is sent, unless the call is taken back first.
+    ///
+    /// # Errors
+    /// Returns `UNAVAILABLE`, marked as not accepted, if the call is taken back, and otherwise the errors of `needed`.
+    pub(crate) async fn wait<T>(self, needed: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut needed = pin!(needed);
+        let Some(recall) = &self.0 else {
+            return needed.await;
+        };
+        // Boxed, so that calls without a flag do not pay for the size of this future.
+        let mut wanted = Box::pin(recall.wanted());
+        poll_fn(|cx| {
+            // Checked first: `needed` may have become ready just because other calls were taken back.
+            if wanted.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Err(Status::unavailable(RECALLED).with_not_accepted()));
+            }
+            needed.as_mut().poll(cx)
+        })
+        .await
+    }
 }
 
 const RECALLED: &str = "the call was not sent, because another transport is available";
-
-fn recalled() -> Status {
-    Status::unavailable(RECALLED).with_not_accepted()
-}
 
 #[cfg(test)]
 mod tests {
@@ -99,17 +101,13 @@ mod tests {
     fn waiting_calls_are_recalled_even_if_they_become_ready_at_the_same_time() {
         let recall = Arc::new(Recall::default());
         let cx = &mut Context::from_waker(Waker::noop());
-        let mut waits = pin!(unless_recalled(Some(&recall), pending::<Result<()>>()));
+        let mut waits = pin!(recall.calls().wait(pending::<Result<()>>()));
         assert!(waits.as_mut().poll(cx).is_pending());
-        assert!(
-            pin!(unless_recalled(Some(&recall), ready(Ok(()))))
-                .poll(cx)
-                .is_ready()
-        );
+        assert!(pin!(recall.calls().wait(ready(Ok(())))).poll(cx).is_ready());
         recall.set(true);
         for polled in [
             waits.as_mut().poll(cx),
-            pin!(unless_recalled(Some(&recall), ready(Ok(())))).poll(cx),
+            pin!(recall.calls().wait(ready(Ok(())))).poll(cx),
         ] {
             let Poll::Ready(Err(status)) = polled else {
                 panic!("it was not called back: {polled:?}");
@@ -117,7 +115,7 @@ mod tests {
             assert!(!status.was_accepted());
         }
         recall.set(false);
-        let mut waits = pin!(unless_recalled(Some(&recall), pending::<Result<()>>()));
+        let mut waits = pin!(recall.calls().wait(pending::<Result<()>>()));
         assert!(waits.as_mut().poll(cx).is_pending());
     }
 
@@ -125,7 +123,7 @@ mod tests {
     fn a_recall_that_ended_before_the_next_poll_has_no_effect() {
         let recall = Arc::new(Recall::default());
         let cx = &mut Context::from_waker(Waker::noop());
-        let mut waits = pin!(unless_recalled(Some(&recall), pending::<Result<()>>()));
+        let mut waits = pin!(recall.calls().wait(pending::<Result<()>>()));
         assert!(waits.as_mut().poll(cx).is_pending());
         recall.set(true);
         recall.set(false);

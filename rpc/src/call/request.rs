@@ -2,7 +2,7 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use super::{Body, Compression, Executions, Extensions, Peer, Recall, Wait};
+use super::{Body, Compression, Executions, Extensions, Peer, Unsent, Wait};
 use crate::size_limits::SizeLimits;
 use crate::{
     codec::Codec,
@@ -71,9 +71,12 @@ pub struct Request {
     pub peer: Peer,
     /// Request messages.
     pub body: Body,
-    /// Set by a layer that retries the call itself and may take it back before it is sent. A pool below that layer does not retry the call
-    /// then.
-    pub(crate) recall: Option<Arc<Recall>>,
+    /// Lets a dual channel take the call back while it waits.
+    pub(crate) unsent: Unsent,
+    /// Whether a layer above retries the call. A pool then does not.
+    pub(crate) is_retried: bool,
+    /// Whether a layer above counts the call as outgoing.
+    pub(crate) is_measured: bool,
     /// Whether `deadline` comes from the method because the caller sent none.
     pub(crate) has_own_deadline: bool,
     /// Whether a handler makes this call.
@@ -108,7 +111,8 @@ impl Request {
         )
     }
 
-    const fn of(method: Method, codec: Codec, priority: Priority, body: Body) -> Self {
+    #[inline]
+    pub(crate) const fn of(method: Method, codec: Codec, priority: Priority, body: Body) -> Self {
         Self {
             method,
             codec,
@@ -117,7 +121,9 @@ impl Request {
             priority,
             peer: Peer::Memory,
             body,
-            recall: None,
+            unsent: Unsent::KEPT,
+            is_retried: false,
+            is_measured: false,
             has_own_deadline: false,
             is_nested: false,
             wait: Wait::No,
@@ -139,7 +145,9 @@ impl Request {
             priority: self.priority,
             peer: self.peer.clone(),
             body,
-            recall: self.recall.clone(),
+            unsent: self.unsent.clone(),
+            is_retried: self.is_retried,
+            is_measured: self.is_measured,
             has_own_deadline: self.has_own_deadline,
             is_nested: self.is_nested,
             wait: self.wait,

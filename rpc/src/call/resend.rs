@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Request, Response, Wait, kept::Kept, unless_recalled};
+use super::{Request, Response, Wait, kept::Kept};
 use crate::{
     platform::{sleep, sleep_until},
     retry::{Pushback, is_in_time},
@@ -69,7 +69,7 @@ async fn wait_to_resend(
     was_accepted: bool,
 ) -> Result<()> {
     let head = &kept.request;
-    let (method, deadline, recall) = (head.method.clone(), head.deadline, head.recall.clone());
+    let (method, deadline, unsent) = (head.method.clone(), head.deadline, head.unsent.clone());
     let is_idempotent = method.descriptor().is_some_and(|it| it.idempotent);
     let waits = head.wait == Wait::Above;
     'resend: {
@@ -98,9 +98,9 @@ async fn wait_to_resend(
             }
             Ok(())
         };
-        if let Err(recalled) = unless_recalled(recall.as_ref(), wait).await {
+        if let Err(taken_back) = unsent.wait(wait).await {
             if !was_accepted {
-                status = recalled;
+                status = taken_back;
             }
             break 'resend;
         }

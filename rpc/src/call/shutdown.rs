@@ -4,7 +4,7 @@ use std::future::pending;
 
 use tokio::sync::watch;
 
-use crate::platform::Instant;
+use crate::platform::{Instant, sleep};
 
 /// Default time in which calls in flight can complete when their server shuts down.
 pub(crate) const GRACE: std::time::Duration = std::time::Duration::from_secs(5);
@@ -25,5 +25,25 @@ impl Shutdown {
             // The sender was dropped, so no shutdown can begin.
             pending().await
         }
+    }
+}
+
+/// Extension by which a transport learns that a response stream ends at the shutdown.
+#[derive(Clone, Default)]
+pub(crate) struct Subscribed(pub(crate) std::sync::Arc<std::sync::OnceLock<Shutdown>>);
+
+impl Subscribed {
+    /// Resolves when a subscriber has had time to take the end of its stream. It can resume elsewhere,
+    /// while all other clients wait for the restart.
+    pub(crate) async fn overdue(&self) {
+        let Some(shutdown) = self.0.get() else {
+            return pending().await;
+        };
+        // Boxed, so that other streams do not keep this memory.
+        Box::pin(async {
+            shutdown.clone().begun().await;
+            sleep(GRACE / 5).await;
+        })
+        .await;
     }
 }

@@ -72,7 +72,9 @@ impl<C: Dispatch> Client<C> {
         let flushed = self.flush().await;
         let closed = self.channel.close_channel().await;
         // Clones may have made further calls meanwhile.
-        flushed.and(self.flush().await).and(closed)
+        flushed
+            .and(self.deliveries().flush_last().await)
+            .and(closed)
     }
 
     /// Returns the record of one-way calls. That of a [`Channel`] must also learn of the calls that fail
@@ -80,7 +82,11 @@ impl<C: Dispatch> Client<C> {
     pub(super) fn deliveries(&self) -> &Arc<Deliveries> {
         match (&self.channel as &dyn Any).downcast_ref::<Channel>() {
             Some(channel) => &channel.deliveries,
-            None => self.deliveries.get_or_init(Arc::default),
+            None => {
+                let deliveries = self.deliveries.get_or_init(Arc::default);
+                deliveries.bind(|| self.channel.destination());
+                deliveries
+            }
         }
     }
 }

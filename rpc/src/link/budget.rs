@@ -18,13 +18,11 @@ use std::{
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use super::{
-    accounts::Accounts,
-    limits::{MAX_INBOUND_BYTES, MAX_OUTBOUND_BYTES},
-};
+use super::limits::{MAX_INBOUND_BYTES, MAX_OUTBOUND_BYTES};
 use crate::{
+    admission::Accounts,
+    admission::{Account, Charge, Exceeded},
     observe::LogLimiter,
-    quota::{Account, Charge, Exceeded},
     status::Status,
 };
 use crate::{
@@ -93,7 +91,7 @@ impl Budget {
         accounts: Option<&Accounts>,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
-        let inbound = accounts.map(|it| Arc::clone(&it.inbound));
+        let inbound = accounts.map(|it| Arc::clone(&it.inbound_bytes));
         Self::with(max_stalled, inbound, None, make_room)
     }
 
@@ -105,10 +103,12 @@ impl Budget {
 
     /// Creates the budget of a server's connection. Its responses may be unread as far as the limits of the server allow.
     pub(super) fn of_server(
-        accounts: Option<Accounts>,
+        accounts: Option<&Accounts>,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
-        let (inbound, unread) = accounts.map(|it| (it.inbound, it.unread)).unzip();
+        let (inbound, unread) = accounts
+            .map(|it| (Arc::clone(&it.inbound_bytes), Arc::clone(&it.unread_bytes)))
+            .unzip();
         Self::with(Semaphore::MAX_PERMITS, inbound, unread, make_room)
     }
 

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{call::Peer, connectivity::NetworkPath, status::OneLine};
+use crate::{call::Peer, connection::NetworkPath, status::OneLine};
 
 /// An open connection that carries many streams. Clones are handles to the same connection.
 pub trait Link: Clone + Send + Sync + 'static {
@@ -57,6 +57,12 @@ pub trait Link: Clone + Send + Sync + 'static {
     /// Returns the current route of the packets.
     fn network_path(&self) -> NetworkPath {
         NetworkPath::Other
+    }
+
+    /// Calls `changed` whenever the [route](Self::network_path) may have changed.
+    fn watch_path(&self, changed: impl Fn() + Send) -> impl Future<Output = ()> + Send {
+        drop(changed);
+        std::future::ready(())
     }
 
     /// Returns the packet counters of the connection.

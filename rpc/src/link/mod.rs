@@ -13,7 +13,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `io` `limits` `accounts` | traits of connections and streams; limits and size checks; use of a server's limits by a peer |
+//! | `io` `limits`  | traits of connections and streams; limits and size checks |
 //! | `budget` `services` `silence` | memory of a connection; services in the hello; detection of silent peers |
 //! | `stream/` | frames on one stream |
 //! | `ping` `lane/` | Ping and Pong frames; send queue and pump of a lane |
@@ -24,7 +24,6 @@
 //! passes the request to `server/lane`, which polls the handler and queues the response. The client's `pump` passes the response to
 //! `client/lane`, which completes the call in the table `client/calls`.
 
-mod accounts;
 mod budget;
 mod client;
 mod drain;
@@ -39,9 +38,9 @@ mod services;
 mod silence;
 mod stream;
 
-#[cfg(feature = "iroh")]
-pub(crate) use accounts::Accounts;
 pub use budget::Peaks;
+#[cfg(feature = "iroh")]
+pub(crate) use client::Offering;
 pub use client::{Connection, LivenessConfig};
 pub use drain::Drain;
 #[cfg(feature = "grpc")]

@@ -19,6 +19,7 @@ pub(super) const KEEP_ALIVE_ID: RequestId = RequestId(*b"quiet\0\x80\0\x80\0\0\0
 pub(super) fn put_client_hello(
     priority: Priority,
     offer: Option<&(u32, Services)>,
+    draining: bool,
     out: &mut BytesMut,
 ) {
     let hello = Hello {
@@ -26,7 +27,7 @@ pub(super) fn put_client_hello(
         priority,
         max_calls: offer.map_or(0, |it| it.0.max(1)),
         services: offer.map_or_else(Vec::new, |it| it.1.names()),
-        draining: false,
+        draining,
     };
     put_frame(out, FrameType::Ping, None, false, HELLO_ID, |out| {
         hello.encode(out);

@@ -7,7 +7,8 @@ use futures_util::TryFutureExt as _;
 use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Request, Response},
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Channel, Dispatch, Layer},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
@@ -85,6 +86,10 @@ where
 
     fn size_limits(&self) -> SizeLimits {
         self.next.0.size_limits()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.next.0.destination()
     }
 
     fn channel_state(&self) -> ChannelState {

@@ -2,7 +2,7 @@
 
 use crate::{
     call::{Peer, Standing},
-    dispatch::{Dispatch, Layer, lowest},
+    dispatch::{Channel, Dispatch, Layer, lowest},
 };
 
 /// Combines two layers into one. Calls pass the outer layer first.
@@ -30,6 +30,10 @@ impl<Outer: Layer, Inner: Layer> Layer for Stack<Outer, Inner> {
         lowest([self.outer.standing(peer), self.inner.standing(peer)])
     }
 
+    fn reverse(&self, channel: Channel) -> Channel {
+        self.inner.reverse(self.outer.reverse(channel))
+    }
+
     fn permits(&self, peer: &Peer, path: &str) -> bool {
         self.outer.permits(peer, path) && self.inner.permits(peer, path)
     }
@@ -46,7 +50,11 @@ macro_rules! as_inner {
             self.inner.size_limits()
         }
 
-        fn channel_state(&self) -> $crate::connectivity::ChannelState {
+        fn destination(&self) -> Option<$crate::connection::Destination> {
+            self.inner.destination()
+        }
+
+        fn channel_state(&self) -> $crate::connection::ChannelState {
             self.inner.channel_state()
         }
 

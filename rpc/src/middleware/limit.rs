@@ -13,10 +13,10 @@ use super::{
     observer::{Observer, observe},
 };
 use crate::{
-    call::{Expiry, Method, Recall, Request, Response, Side, unless_recalled},
+    admission::{Place, Places},
+    call::{Expiry, Method, Request, Response, Side, Unsent},
     code::Code,
     dispatch::{Dispatch, Layer},
-    places::{Place, Places},
     platform::Instant,
     status::{Result, Status},
 };
@@ -72,7 +72,7 @@ impl Limit {
         &self,
         method: &Method,
         deadline: Option<Instant>,
-        recall: Option<&Arc<Recall>>,
+        unsent: &Unsent,
     ) -> Result<Place> {
         let places = &self.0.places;
         if !places.try_enter() && !places.try_enter_spare() {
@@ -83,7 +83,7 @@ impl Limit {
                 Ok(())
             };
             expiry
-                .run(pin!(unless_recalled(recall, entered)))
+                .run(pin!(unsent.clone().wait(entered)))
                 .await
                 .map_err(Status::with_not_accepted)?;
         }
@@ -137,10 +137,9 @@ pub struct Limited<D> {
 impl<D: Dispatch> Dispatch for Limited<D> {
     async fn dispatch(&self, request: Request) -> Result<Response> {
         let deadline = request.deadline;
-        let recall = request.recall.as_ref();
         let place = self
             .limit
-            .acquire(&request.method, deadline, recall)
+            .acquire(&request.method, deadline, &request.unsent)
             .await?;
         observe(Running(Some(place)), deadline, || {
             self.inner.dispatch(request)

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     call::{Request, Response},
     code::Code,
-    dispatch::{Dispatch, Layer},
+    dispatch::{Channel, Dispatch, Layer},
     observe::{MethodMetrics, Metrics, Side},
     platform::Instant,
     status::Result,
@@ -35,7 +35,8 @@ impl Measure {
         }
     }
 
-    /// Counts incoming calls.
+    /// Counts incoming calls. On a router, it also counts the calls to connected peers, as outgoing
+    /// calls, unless a [`client`](Self::client) layer counts them.
     #[must_use]
     pub fn server(metrics: &Metrics) -> Self {
         Self {
@@ -54,6 +55,13 @@ impl Layer for Measure {
             measure: self.clone(),
         }
     }
+
+    fn reverse(&self, channel: Channel) -> Channel {
+        Channel::new(Reverse {
+            measured: Self::client(&self.metrics).layer(channel.clone()),
+            inner: channel,
+        })
+    }
 }
 
 /// A dispatch that counts its calls. See [`Measure`].
@@ -71,6 +79,7 @@ impl<D: Dispatch> Dispatch for Measured<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         async move {
             let side = self.measure.side;
+            request.is_measured |= side == Side::Client;
             let method = self.measure.metrics.of(side, request.method.descriptor());
             method.begin();
             let count = move |method: &MethodMetrics, bytes| match side {
@@ -89,6 +98,24 @@ impl<D: Dispatch> Dispatch for Measured<D> {
                 began: Instant::now(),
             };
             observe(call, request.deadline, || self.inner.dispatch(request)).await
+        }
+    }
+
+    as_inner!();
+}
+
+/// Counts the calls to a connected peer that the program does not count itself.
+struct Reverse {
+    inner: Channel,
+    measured: Measured<Channel>,
+}
+
+impl Dispatch for Reverse {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        if request.is_measured {
+            self.inner.dispatch_boxed(request)
+        } else {
+            self.measured.dispatch_boxed(request)
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
 use super::layer::as_inner;
 use crate::{
     backoff::Backoff,
-    call::{Kept, Policy, Recall, Request, Response, Wait, send},
+    call::{Kept, Policy, Request, Response, Wait, send},
     code::Code,
     dispatch::{Dispatch, Layer},
     status::{Result, Status},
@@ -88,7 +88,6 @@ impl Layer for Retry {
         Retried {
             inner,
             retry: *self,
-            recall: Arc::default(),
             kept_bytes: Arc::default(),
         }
     }
@@ -99,15 +98,13 @@ impl Layer for Retry {
 pub struct Retried<D> {
     inner: D,
     retry: Retry,
-    /// Tells a pool below this layer that calls are retried here. It is never used to withdraw a call.
-    recall: Arc<Recall>,
     kept_bytes: Arc<AtomicUsize>,
 }
 
 impl<D: Dispatch> Dispatch for Retried<D> {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         // A dual channel above has a better alternative than waiting.
-        if request.deadline.is_some() && request.recall.is_none() {
+        if request.deadline.is_some() && !request.is_retried {
             request.wait = request.wait.max(self.retry.wait);
         }
         let attempts = Attempts {
@@ -118,9 +115,7 @@ impl<D: Dispatch> Dispatch for Retried<D> {
             let check = request.executions.watch();
             return self.inner.dispatch(request).await.map_err(check);
         }
-        request
-            .recall
-            .get_or_insert_with(|| Arc::clone(&self.recall));
+        request.is_retried = true;
         send(attempts, &self.kept_bytes, request).await
     }
 

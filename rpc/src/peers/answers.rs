@@ -1,13 +1,16 @@
 //! [`Answers`]: the results of one call to many peers.
 
 use std::{
+    collections::HashSet,
     fmt,
+    future::poll_fn,
     pin::Pin,
     task::{Context, Poll},
 };
 
 use futures_util::{FutureExt as _, Stream, StreamExt, stream::FuturesUnordered};
 
+use super::identity::{Asking, ServerId};
 use crate::{
     dispatch::{BoxFuture, Channel},
     status::{Result, Status},
@@ -24,7 +27,7 @@ pub struct Answers<'a, M, T, E = Status> {
     concurrency: usize,
 }
 
-type Call<'a, M, T, E> = BoxFuture<'a, (M, Result<T, E>)>;
+type Call<'a, M, T, E> = BoxFuture<'a, (M, Result<T, E>, ServerId)>;
 
 impl<'a, M: Send + 'a, T, E> Answers<'a, M, T, E> {
     /// Runs a clone of `call` with the channel of each member. Use it to call a selection of peers.
@@ -36,8 +39,11 @@ impl<'a, M: Send + 'a, T, E> Answers<'a, M, T, E> {
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         let members = Vec::from_iter(members).into_iter();
-        let calls = members
-            .map(move |(member, channel)| call.clone()(channel).map(|it| (member, it)).boxed());
+        let calls = members.map(move |(member, channel)| {
+            let server = ServerId::default();
+            let asking = channel.wrap(|it| Asking(it, server.clone()));
+            call.clone()(asking).map(|it| (member, it, server)).boxed()
+        });
         Self {
             unsent: Box::new(calls),
             in_flight: FuturesUnordered::new(),
@@ -71,6 +77,12 @@ impl<M, T, E> Answers<'_, M, T, E> {
     pub async fn collect(self) -> Vec<(M, Result<T, E>)> {
         StreamExt::collect(self).await
     }
+
+    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<(M, Result<T, E>, ServerId)>> {
+        let room = self.concurrency.saturating_sub(self.in_flight.len());
+        self.in_flight.extend(self.unsent.by_ref().take(room));
+        self.in_flight.poll_next_unpin(cx)
+    }
 }
 
 impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
@@ -84,6 +96,8 @@ impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
 
     /// Waits for `count` successful answers, which need not be equal. The other results can be read afterwards.
     ///
+    /// A server with several addresses counts once, [as far as it is recognized](crate::guide::groups#quorums).
+    ///
     /// # Errors
     /// Fails as soon as too few members remain, with the code and the reason of the last failure.
     /// If there are fewer members than `count`, returns `UNAVAILABLE` without calling any.
@@ -95,10 +109,19 @@ impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
                  peer counts only if it offers services)"
             )));
         }
+        let mut servers = HashSet::new();
         while answers.len() < count
-            && let Some((member, result)) = self.next().await
+            && let Some((member, result, server)) = poll_fn(|cx| self.poll_answer(cx)).await
         {
-            match result.map_err(Into::<Status>::into) {
+            let result = result.map_err(Into::<Status>::into).and_then(|answer| {
+                match server.0.get() {
+                    Some(id) if !servers.insert(id.clone()) => Err(Status::failed_precondition(
+                        "the same server has answered at another address; list it only once",
+                    )),
+                    _ => Ok(answer),
+                }
+            });
+            match result {
                 Ok(answer) => answers.push((member, answer)),
                 Err(last) if answers.len() + self.remaining() < count => {
                     let message = format!(
@@ -120,10 +143,9 @@ impl<M, T, E> Stream for Answers<'_, M, T, E> {
     type Item = (M, Result<T, E>);
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
-        let room = this.concurrency.saturating_sub(this.in_flight.len());
-        this.in_flight.extend(this.unsent.by_ref().take(room));
-        this.in_flight.poll_next_unpin(cx)
+        self.get_mut()
+            .poll_answer(cx)
+            .map(|next| next.map(|(member, result, _)| (member, result)))
     }
 }
 

@@ -6,9 +6,12 @@ use super::{answers::Answers, registry::ConnectedPeers};
 use crate::{
     call::{Codec, Kept, Peer, Policy, Request, Response, Wait, send},
     code::Code,
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Channel, Dispatch},
     method::ServiceDescriptor,
+    platform::timeout_at,
+    size_limits::SizeLimits,
     status::{Result, Status},
 };
 
@@ -19,10 +22,14 @@ impl ConnectedPeers {
     /// While the peer is not connected, calls fail with `UNAVAILABLE`, unless they
     /// [wait](crate::CallOptions::wait_for_server).
     pub fn channel(&self, peer: impl Into<Peer>) -> Channel {
-        Channel::new(ByKey {
+        let peer = peer.into();
+        let mut channel = Channel::new(ByKey {
             peers: self.clone(),
-            peer: peer.into(),
-        })
+            destination: self.destination(&peer),
+            peer,
+        });
+        channel.sizes = None;
+        channel
     }
 
     /// Calls each connected peer that offers services once. See [`Answers`].
@@ -41,6 +48,7 @@ impl ConnectedPeers {
 struct ByKey {
     peers: ConnectedPeers,
     peer: Peer,
+    destination: Destination,
 }
 
 impl ByKey {
@@ -77,6 +85,14 @@ impl Dispatch for ByKey {
         channel.map_or(Codec::Protobuf, |it| it.codec(service))
     }
 
+    fn destination(&self) -> Option<Destination> {
+        Some(self.destination.clone())
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.peers.limits()
+    }
+
     fn channel_state(&self) -> ChannelState {
         let channel = self.current();
         channel.map_or_else(|it| it.to_state(), |it| it.state())
@@ -86,6 +102,15 @@ impl Dispatch for ByKey {
 /// The attempts of a call that waits for its peer.
 impl Policy for &ByKey {
     async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+        let is_absent = || {
+            self.current()
+                .is_err_and(|it| it.code() == Code::Unavailable)
+        };
+        let arrived = self.destination.until(|| (!is_absent()).then_some(()));
+        match kept.request.deadline {
+            Some(deadline) => _ = timeout_at(deadline, arrived).await,
+            None => arrived.await,
+        }
         let mut request = kept.copy();
         let check = request.executions.watch();
         self.call(request).await.map_err(check)

@@ -2,16 +2,18 @@
 
 mod answers;
 mod by_key;
+mod identity;
 mod registry;
 mod session;
 
 pub use answers::Answers;
+pub(crate) use identity::ServerId;
 pub(crate) use registry::Presence;
 pub use registry::{ConnectedPeers, MAX_UNREAD_EVENTS, PeerEvent};
 pub(crate) use session::Offer;
 pub use session::Session;
 
 pub use crate::{
-    connectivity::{ChannelState, NetworkPath},
-    events::Events,
+    connection::Events,
+    connection::{ChannelState, Destination, NetworkPath},
 };

@@ -12,7 +12,9 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use super::session::{Offer, Session};
 use crate::{
     call::{Peer, Standing},
-    events::Events,
+    connection::Events,
+    connection::{Destination, NetworkPath},
+    size_limits::SizeLimits,
     status::Status,
 };
 
@@ -34,8 +36,13 @@ type Filter = dyn Fn(&Peer) -> bool + Send + Sync;
 
 #[derive(Default)]
 struct State {
-    /// The sessions of each peer, oldest first.
-    sessions: HashMap<Peer, Vec<Session>>,
+    /// The sessions of each peer, oldest first. The number orders the peers by their arrival.
+    sessions: HashMap<Peer, (u64, Vec<Session>)>,
+    arrivals: u64,
+    /// These outlast their connections, so that a later flush reports the calls that were lost.
+    destinations: HashMap<Peer, Destination>,
+    /// Limits of the server.
+    sizes: SizeLimits,
     /// Created for the first listener, because it allocates its whole buffer. Events are sent under
     /// the lock, so that they agree with the list.
     events: Option<broadcast::Sender<PeerEvent>>,
@@ -57,6 +64,9 @@ pub enum PeerEvent {
 
 /// Number of events by which a listener may lag before it gets [`PeerEvent::Missed`].
 pub const MAX_UNREAD_EVENTS: usize = 16_384;
+
+/// Number of peers without a connection or a channel whose lost one-way calls are kept for a flush.
+const MAX_UNFLUSHED_PEERS: usize = 16_384;
 
 impl ConnectedPeers {
     /// Creates an empty list.
@@ -86,7 +96,7 @@ impl ConnectedPeers {
         self.len() == 0
     }
 
-    /// Returns the open connections, in no particular order.
+    /// Returns the open connections, in the order in which their peers have arrived.
     #[must_use]
     pub fn sessions(&self) -> Vec<Session> {
         self.read().all()
@@ -112,7 +122,7 @@ impl ConnectedPeers {
     /// [Closes](Session::close) all connections of a peer, and returns their number.
     pub fn close(&self, peer: impl Into<Peer>, reason: &str) -> usize {
         let sessions = self.read().sessions.get(&peer.into()).cloned();
-        let sessions = sessions.unwrap_or_default();
+        let sessions = sessions.unwrap_or_default().1;
         sessions.iter().for_each(|session| session.close(reason));
         sessions.len()
     }
@@ -120,18 +130,30 @@ impl ConnectedPeers {
     /// Returns the newest connection of a peer, preferably one that can be called.
     pub(super) fn newest(&self, peer: &Peer) -> Option<Session> {
         let state = self.read();
-        match &state.sessions.get(peer)?[..] {
+        match &state.sessions.get(peer)?.1[..] {
             [only] => Some(only.clone()),
             all => all.iter().max_by_key(|it| it.is_callable()).cloned(),
         }
     }
 
     pub(super) fn callable(&self) -> Vec<Peer> {
-        let state = self.read();
-        let all = state.sessions.iter();
-        all.filter(|(_, sessions)| sessions.iter().any(Session::is_callable))
-            .map(|(peer, _)| peer.clone())
-            .collect()
+        let callable = self.sessions().into_iter().filter(Session::is_callable);
+        let mut peers = Vec::from_iter(callable.map(|it| it.peer().clone()));
+        peers.dedup();
+        peers
+    }
+
+    pub(super) fn destination(&self, peer: &Peer) -> Destination {
+        let known = self.read().destinations.get(peer).cloned();
+        known.unwrap_or_else(|| self.write().destination(peer))
+    }
+
+    pub(super) fn limits(&self) -> SizeLimits {
+        self.read().sizes
+    }
+
+    pub(crate) fn set_limits(&self, sizes: SizeLimits) {
+        self.write().sizes = sizes;
     }
 
     fn add(&self, session: &Session, offer: Option<Offer>) {
@@ -139,20 +161,37 @@ impl ConnectedPeers {
         let unlist = Box::new(move |session: &Session, reason| this.remove(session, reason));
         let mut state = self.write();
         if session.begin(offer, Some(unlist)) {
-            let sessions = state.sessions.entry(session.peer().clone());
-            sessions.or_default().push(session.clone());
+            let (arrival, is_callable) = (state.arrivals, session.is_callable());
+            state.arrivals += 1;
+            let (_, sessions) = state
+                .sessions
+                .entry(session.peer().clone())
+                .or_insert((arrival, Vec::new()));
+            sessions
+                .iter()
+                .filter(|_| is_callable)
+                .for_each(Session::supersede);
+            sessions.push(session.clone());
+            let (key, lifecycle) = (state.destination(session.peer()), session.lifecycle());
+            lifecycle.destination.join(&key);
+            key.publish(
+                is_callable
+                    .then(|| lifecycle.state(NetworkPath::Other))
+                    .as_ref(),
+            );
             state.send(PeerEvent::Connected(session.clone()));
         }
     }
 
     fn remove(&self, session: &Session, reason: Status) {
         let mut state = self.write();
-        if let Some(sessions) = state.sessions.get_mut(session.peer()) {
+        if let Some((_, sessions)) = state.sessions.get_mut(session.peer()) {
             sessions.retain(|other| other != session);
             if sessions.is_empty() {
                 state.sessions.remove(session.peer());
             }
         }
+        session.lifecycle().destination.publish(None);
         state.send(PeerEvent::Disconnected(session.clone(), reason));
     }
 
@@ -175,7 +214,23 @@ impl fmt::Debug for ConnectedPeers {
 
 impl State {
     fn all(&self) -> Vec<Session> {
-        self.sessions.values().flatten().cloned().collect()
+        let mut peers = Vec::from_iter(self.sessions.values());
+        peers.sort_unstable_by_key(|it| it.0);
+        peers.iter().flat_map(|it| &it.1).cloned().collect()
+    }
+
+    fn destination(&mut self, peer: &Peer) -> Destination {
+        let all = &mut self.destinations;
+        if all.len() == all.capacity() {
+            let mut unused = 0..MAX_UNFLUSHED_PEERS;
+            all.retain(|_, it| {
+                it.is_used() || it.has_unreported_failure() && unused.next().is_some()
+            });
+            all.reserve(all.len());
+        }
+        all.entry(peer.clone())
+            .or_insert_with(Destination::one_of_many)
+            .clone()
     }
 
     fn send(&self, event: PeerEvent) {

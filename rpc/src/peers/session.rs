@@ -6,16 +6,17 @@ use std::{
     future::ready,
     mem,
     panic::RefUnwindSafe,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
 };
-
-use tokio::sync::Notify;
 
 use crate::{
     call::{Codec, Context, Peer, Request, Response},
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
+    connection::{Lifecycle, Phase},
     dispatch::{BoxFuture, Channel, Dispatch},
     method::ServiceDescriptor,
+    size_limits::SizeLimits,
     status::{OneLine, Result, Status},
 };
 
@@ -31,12 +32,11 @@ struct Inner {
     peer: Peer,
     /// Empty after the end, so that a clone of the session keeps nothing alive.
     state: Mutex<State>,
-    /// Set under the lock of `state`.
-    ended: OnceLock<Status>,
-    on_end: Notify,
+    /// Ready from the first frame of the peer, and draining after the peer has ended its offer.
+    lifecycle: Lifecycle,
 }
 
-// `Memory` had this auto trait in the release. The status is written once.
+// `Memory` had this auto trait in the release.  The phase is behind a lock.
 impl RefUnwindSafe for Inner {}
 
 #[derive(Default)]
@@ -44,6 +44,7 @@ struct State {
     values: Vec<Arc<dyn Any + Send + Sync>>,
     offer: Option<Arc<LazyLock<Channel, Offer>>>,
     unlist: Option<Unlist>,
+    is_superseded: bool,
 }
 
 /// Opens the channel to the services of a peer. A peer that is never called then costs no tasks.
@@ -56,8 +57,7 @@ impl Session {
         Self(Arc::new(Inner {
             peer,
             state: Mutex::default(),
-            ended: OnceLock::new(),
-            on_end: Notify::new(),
+            lifecycle: Lifecycle::new(Destination::one_of_many()),
         }))
     }
 
@@ -71,7 +71,7 @@ impl Session {
     /// Returns whether the connection is open and its peer offers services.
     #[must_use]
     pub fn is_callable(&self) -> bool {
-        self.lock().offer.is_some()
+        self.lifecycle().is_ready() && self.lock().offer.is_some()
     }
 
     /// Returns a channel to the services that the peer offers on this connection.
@@ -87,7 +87,7 @@ impl Session {
     pub fn set<T: Any + Send + Sync>(&self, value: T) {
         let mut state = self.lock();
         let replaced = state.take::<T>();
-        if self.0.ended.get().is_none() {
+        if self.lifecycle().end().is_none() {
             state.values.push(Arc::new(value));
         }
         // The destructor of a value may use the session.
@@ -119,21 +119,35 @@ impl Session {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn closed(&self) -> Status {
-        loop {
-            // Created before the check, so that no notification is missed.
-            let ended = self.0.on_end.notified();
-            if let Some(reason) = self.0.ended.get() {
-                return reason.clone();
-            }
-            ended.await;
-        }
+        self.lifecycle().closed().await
+    }
+
+    #[inline]
+    pub(crate) fn lifecycle(&self) -> &Lifecycle {
+        &self.0.lifecycle
+    }
+
+    /// Records that the peer takes no further calls.
+    pub(crate) fn withdraw(&self) {
+        self.lifecycle().enter(Phase::Draining(Status::unavailable(
+            "the peer has closed its channel",
+        )));
+    }
+
+    /// Returns whether the same peer has offered its services on a newer connection.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.lock().is_superseded
+    }
+
+    pub(super) fn supersede(&self) {
+        self.lock().is_superseded = true;
     }
 
     /// Checks that the connection takes calls.
     #[inline]
     pub(crate) fn check_open(&self) -> Result<()> {
-        let ended = self.0.ended.get();
-        ended.map_or(Ok(()), |reason| Err(self.refusal(reason)))
+        let ended = self.lifecycle().refusal();
+        ended.map_or(Ok(()), |reason| Err(self.refusal(&reason)))
     }
 
     #[cold]
@@ -145,7 +159,7 @@ impl Session {
 
     pub(super) fn begin(&self, offer: Option<Offer>, unlist: Option<Unlist>) -> bool {
         let mut state = self.lock();
-        let is_open = self.0.ended.get().is_none();
+        let is_open = self.lifecycle().enter(Phase::Ready);
         if is_open {
             state.offer = offer.map(|it| Arc::new(LazyLock::new(it)));
             state.unlist = unlist;
@@ -157,10 +171,9 @@ impl Session {
     pub(crate) fn end(&self, reason: Status) {
         let State { values, unlist, .. } = {
             let mut state = self.lock();
-            let _ = self.0.ended.set(reason.clone());
+            self.lifecycle().enter(Phase::Closed(reason.clone()));
             mem::take(&mut *state)
         };
-        self.0.on_end.notify_waiters();
         if let Some(unlist) = unlist {
             unlist(self, reason);
         }
@@ -170,10 +183,10 @@ impl Session {
     /// Returns the channel of the transport.
     pub(super) fn offered(&self) -> Result<Channel> {
         let offer = self.lock().offer.clone();
+        self.check_open()?;
         if let Some(offer) = offer {
             return Ok(Channel::clone(&offer));
         }
-        self.check_open()?;
         let why = match self.peer() {
             Peer::Key(_) => {
                 "it offers no services; it must connect with `connect(..).offer(..)`, which \
@@ -239,19 +252,23 @@ impl Context {
 
 /// Calls to the peer of one session.
 struct Reverse {
-    offered: Result<(Session, Channel)>,
+    session: Option<Session>,
+    offered: Result<Channel>,
     is_nested: bool,
 }
 
 impl Reverse {
     fn channel(session: Result<&Session>, is_nested: bool) -> Channel {
-        let offered = session.and_then(|it| Ok((it.clone(), it.offered()?)));
-        Channel::new(Self { offered, is_nested })
+        Channel::new(Self {
+            session: session.as_deref().ok().cloned(),
+            offered: session.and_then(Session::offered),
+            is_nested,
+        })
     }
 
     fn open(&self) -> Result<&Channel> {
-        let (session, channel) = self.offered.as_ref().map_err(Status::clone)?;
-        session.check_open().map(|()| channel)
+        self.session.as_ref().map_or(Ok(()), Session::check_open)?;
+        self.offered.as_ref().map_err(Status::clone)
     }
 }
 
@@ -273,6 +290,16 @@ impl Dispatch for Reverse {
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.open().map_or(Codec::Protobuf, |it| it.codec(service))
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        Some(self.session.as_ref()?.lifecycle().destination.clone())
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.offered
+            .as_ref()
+            .map_or(SizeLimits::new(), Channel::size_limits)
     }
 
     fn channel_state(&self) -> ChannelState {

@@ -14,6 +14,7 @@ mod random;
     allow(unused, reason = "each transport uses a part")
 )]
 pub(crate) mod simulated;
+mod sync;
 
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 use browser as current;
@@ -37,6 +38,7 @@ pub(crate) use random::random_u64;
 pub(crate) use random::seed_thread;
 #[cfg(feature = "testing")]
 pub(crate) use simulated::{Handle, JoinSet, spawn};
+pub(crate) use sync::{lock, until};
 
 /// Whether all packets go through the WebSockets of a browser.
 #[cfg(any(feature = "iroh", feature = "testing-browser"))]
@@ -57,4 +59,11 @@ macro_rules! select {
 #[cfg(not(feature = "testing"))]
 macro_rules! select {
     ($($branches:tt)*) => { tokio::select! { $($branches)* } };
+}
+
+/// Returns the time `duration` after `start`, or thirty years later if the sum is out of range.
+pub(crate) fn after(start: Instant, duration: std::time::Duration) -> Instant {
+    start
+        .checked_add(duration)
+        .unwrap_or(start + std::time::Duration::from_secs(30 * 365 * 24 * 3600))
 }

@@ -19,7 +19,8 @@ use super::{
 };
 use crate::{
     call::{Codec, Deliveries, Delivery, Method, Request, Response, Wait, send},
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Connect, Dispatch},
     method::ServiceDescriptor,
     status::{Result, Status},
@@ -121,9 +122,13 @@ impl<C: Connect> Pool<C> {
     pub fn channel(&self, peer: C::Peer) -> PooledChannel<C> {
         let mut targets = self.inner.lock();
         if !targets.contains_key(&peer) {
+            let mut room = 0..self.inner.config.max_connections;
+            let mut unflushed =
+                |it: &Target<C>| it.destination.has_unreported_failure() && room.next().is_some();
             // Targets without channels and live connections are removed before a new one is added.
             targets.retain(|_, target| {
                 Arc::strong_count(target) > 1
+                    || unflushed(target)
                     || target.entries().iter().any(|entry| entry.is_live())
             });
         }
@@ -147,10 +152,12 @@ impl<C: Connect> Pool<C> {
         for entry in target.entries() {
             entry.is_withdrawn.store(false, Ordering::Relaxed);
         }
+        let deliveries = Arc::<Deliveries>::default();
+        deliveries.bind(|| Some(target.destination.clone()));
         PooledChannel {
             is_member: false,
             target: Arc::clone(target),
-            deliveries: Arc::default(),
+            deliveries,
             retries: self.retries,
         }
     }
@@ -257,7 +264,7 @@ impl<C: Connect> PooledChannel<C> {
         // Only errors about a deadline name the method.
         let method = Method::Path("".into());
         self.target
-            .connected(&method, None, None, (Wait::No, &self.deliveries))
+            .connected(&method, None, (Wait::No, &self.deliveries))
             .await
             .map(drop)
     }
@@ -277,7 +284,7 @@ impl<C: Connect> PooledChannel<C> {
     /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
     pub async fn close(&self) -> Result<()> {
         let closed = self.close_channel().await;
-        self.flush().await.and(closed)
+        self.deliveries.flush_last().await.and(closed)
     }
 
     /// Returns whether the peer currently has an open connection.
@@ -322,7 +329,7 @@ impl<C: Connect> PooledChannel<C> {
         Box::pin(Delivery::carry(request, |mut request| async move {
             this.deliveries.admit(&request)?;
             // A `Retry` above never learns that a queued call was refused.
-            request.recall = None;
+            request.is_retried = false;
             this.send(request).await
         }))
     }
@@ -340,6 +347,10 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
             return ready(Err(status)).boxed().left_future();
         }
         self.send(request).right_future()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        Some(self.target.destination.clone())
     }
 
     fn channel_state(&self) -> ChannelState {
@@ -566,7 +577,7 @@ mod tests {
         let (pool, _) = pool(PoolConfig::default());
         let recall = Arc::new(Recall::default());
         let mut request = Request::new(method(UNARY), Codec::Protobuf, Body::empty());
-        request.recall = Some(Arc::clone(&recall));
+        request.unsent = recall.calls();
         let channel = pool.channel("hang");
         let (began, call) = (Instant::now(), channel.dispatch(request));
         let (answer, ()) = tokio::join!(call, async {

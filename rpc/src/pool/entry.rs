@@ -15,13 +15,16 @@ use tokio::{sync::Notify, task::AbortHandle};
 
 use super::{
     config::PoolConfig,
-    slot::{Next, REFUSED_WITHIN, Slot, after},
+    outlier::Outlier,
+    slot::{Next, REFUSED_WITHIN, Slot},
 };
 use crate::{
     code::Code,
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::{Destination, NetworkPath},
     dispatch::{Connect, Dispatch as _},
     explain::no_answer,
+    platform::after,
     platform::random_u64,
     platform::{Instant, sleep, sleep_until, spawn, timeout},
     status::{OneLine, Result, Status},
@@ -33,6 +36,7 @@ pub(super) struct Entry<C: Connect> {
     config: PoolConfig,
     state: Mutex<State<C::Connection>>,
     events: Arc<Events>,
+    pub(super) destination: Destination,
     /// Number of the last attempt whose lost connection was counted as a failed call.
     counted_attempt: AtomicU64,
     /// Number of calls in flight that may be streams.
@@ -45,6 +49,7 @@ pub(super) struct Entry<C: Connect> {
 
 struct State<K> {
     slot: Slot<K>,
+    outlier: Outlier,
     /// The task that opens or watches the connection.
     task: Option<AbortHandle>,
     /// Whether the connection was evicted, and no call has needed it since.
@@ -55,10 +60,14 @@ struct State<K> {
     ended: Option<Status>,
 }
 
-/// Events of all entries of one channel, for the calls that wait for a connection.
+/// Events of all entries of one channel.
 #[derive(Debug, Default)]
 pub(super) struct Events {
-    pub(super) changed: Notify,
+    pub(super) destination: Destination,
+    /// Whether the channel is a group that has a choice.
+    pub(super) checks_health: AtomicBool,
+    /// Notified at intervals while the group balances calls.
+    pub(super) check_due: Notify,
     /// Whether a connection has ended since the last call of [`take_lost`](Self::take_lost).
     lost: AtomicBool,
 }
@@ -90,14 +99,18 @@ impl<C: Connect> Entry<C> {
         if connect.stays_connected() {
             config.idle_timeout = Duration::MAX;
         }
+        let destination = Destination::one_of_many();
+        destination.join(&events.destination);
         Self {
             peer,
             connect,
             config,
+            destination,
             further: OnceLock::new(),
             state: Mutex::new(State {
                 slot: Slot::new(Instant::now()),
                 task: None,
+                outlier: Outlier::default(),
                 is_evicted: false,
                 redials: 0,
                 ended: None,
@@ -113,6 +126,7 @@ impl<C: Connect> Entry<C> {
     pub(super) fn try_acquire(self: &Arc<Self>) -> Option<Lease<C>> {
         let mut state = self.lock();
         let connection = state.slot.try_acquire()?;
+        state.outlier.begin(Instant::now);
         Some(self.lease(state.slot.attempt(), connection))
     }
 
@@ -131,11 +145,12 @@ impl<C: Connect> Entry<C> {
         }
     }
 
-    /// Returns the number of calls in flight, if the connection is open and its peer is not silent.
-    pub(super) fn load(&self) -> Option<usize> {
+    /// Returns whether balancing avoids the address, and the number of calls in flight. Returns `None`
+    /// unless the connection is ready.
+    pub(super) fn load(&self, now: Instant) -> Option<(bool, usize)> {
         let state = self.lock();
         let is_silent = C::is_silent(state.slot.connection()?);
-        (!is_silent).then(|| state.slot.calls())
+        (!is_silent).then(|| (state.outlier.is_avoided(now), state.slot.calls()))
     }
 
     pub(super) fn state(&self) -> ChannelState {
@@ -187,8 +202,11 @@ impl<C: Connect> Entry<C> {
         if let Some(task) = task {
             task.abort();
         }
-        drop(discarded);
-        self.events.changed.notify_waiters();
+        if let Some(connection) = discarded.filter(|_| self.is_withdrawn.load(Ordering::Relaxed)) {
+            // Ends the offer, although streams keep the connection open.
+            drop(connection.close_channel());
+        }
+        self.destination.publish(None);
     }
 
     /// Evicts the connection, and ends an offer of services.
@@ -221,6 +239,7 @@ impl<C: Connect> Entry<C> {
     /// If the server has closed a working connection, the task keeps trying until `restart_time` after that. It also keeps trying for
     /// some time if the last connection went silent.
     pub(super) fn dial(self: &Arc<Self>, attempt: u64, restart_time: Duration) {
+        self.destination.publish(None);
         let retries = {
             let slot = &self.lock().slot;
             Retries {
@@ -262,8 +281,8 @@ impl<C: Connect> Entry<C> {
         if self.connect.stays_connected() {
             self.lock().ended = Some(reason.clone());
         }
-        self.change(|slot| slot.closed(attempt, reason, config, now, random));
         self.events.lost.store(true, Ordering::Relaxed);
+        self.change(|slot| slot.closed(attempt, reason, config, now, random));
     }
 
     /// Changes the slot. A connection that the slot discards is dropped after the lock is released.
@@ -273,6 +292,7 @@ impl<C: Connect> Entry<C> {
             (change(&mut state.slot), state.slot.take_discarded())
         };
         drop(discarded);
+        self.destination.publish(None);
         value
     }
 
@@ -285,6 +305,7 @@ impl<C: Connect> Entry<C> {
             entry: Arc::clone(self),
             attempt,
             answered: false,
+            has_failed: None,
             is_stream: false,
             connection,
         }
@@ -292,11 +313,28 @@ impl<C: Connect> Entry<C> {
 
     /// Records the result of an attempt. Returns whether its connection is now the one that calls use.
     pub(super) fn dialled(&self, attempt: u64, result: Result<C::Connection>) -> bool {
+        let opened = result.as_ref().ok().map(|connection| {
+            connection
+                .destination()
+                .inspect(|it| it.join(&self.destination));
+            Some(connection.channel_state())
+                .filter(ChannelState::is_connected)
+                .unwrap_or(ChannelState::Connected {
+                    since: Instant::now(),
+                    path: NetworkPath::Other,
+                })
+        });
+        let mut state = self.lock();
         let is_current =
-            self.lock()
+            state
                 .slot
                 .dialled(attempt, result, &self.config, Instant::now(), random_u64());
-        self.events.changed.notify_waiters();
+        if is_current {
+            state.outlier = Outlier::default();
+        }
+        // Under the lock, so that no reader sees the connection before its announcement, and then twice.
+        self.destination
+            .publish(opened.as_ref().filter(|_| is_current));
         is_current
     }
 
@@ -411,11 +449,13 @@ async fn dial_and_watch<C: Connect>(
     fail_on_drop.disarm();
     let open = entry.upgrade()?;
     let is_current = open.dialled(attempt, result);
+    let events = Arc::clone(&open.events);
     drop(open);
     let (connection, since) = (connection.filter(|_| is_current)?, Instant::now());
     tracing::debug!(?peer, attempt, "connected");
     let closed = C::closed(&connection);
     tokio::pin!(closed);
+    let mut health = Box::pin(check_health(&entry, &connection, &events).fuse());
     let mut next_check = after(Instant::now(), config.idle_timeout);
     loop {
         select! {
@@ -424,6 +464,7 @@ async fn dial_and_watch<C: Connect>(
                 entry.upgrade()?.closed(attempt, reason);
                 return Some(since.elapsed());
             }
+            _ = &mut health => {}
             () = sleep_until(next_check) => {
                 let entry = entry.upgrade()?;
                 let next = entry.change(|slot| slot.expire(attempt, &config, Instant::now()));
@@ -436,6 +477,27 @@ async fn dial_and_watch<C: Connect>(
                 }
             }
         }
+    }
+}
+
+/// Asks a member of a group for its health, until it turns out to have no such service. A stream of
+/// `Watch` would hold a place in the server's limits, and delay its shutdown.
+async fn check_health<C: Connect>(
+    entry: &Weak<Entry<C>>,
+    connection: &C::Connection,
+    events: &Events,
+) -> Option<()> {
+    loop {
+        if events.checks_health.load(Ordering::Relaxed) {
+            let is_serving = C::is_serving(connection).await;
+            entry
+                .upgrade()?
+                .lock()
+                .outlier
+                .reported(is_serving != Some(false));
+            is_serving?;
+        }
+        events.check_due.notified().await;
     }
 }
 
@@ -470,6 +532,8 @@ pub(super) struct Lease<C: Connect> {
     entry: Arc<Entry<C>>,
     attempt: u64,
     answered: bool,
+    /// Whether the server has failed the call. `None` if the call was cancelled.
+    pub(super) has_failed: Option<bool>,
     is_stream: bool,
     pub(super) connection: C::Connection,
 }
@@ -534,10 +598,14 @@ impl<C: Connect> Lease<C> {
 impl<C: Connect> Drop for Lease<C> {
     fn drop(&mut self) {
         self.unclaim();
-        let (attempt, answered) = (self.attempt, self.answered);
-        self.entry
-            .lock()
+        let mut state = self.entry.lock();
+        state
             .slot
-            .release(attempt, answered, Instant::now);
+            .release(self.attempt, self.answered, Instant::now);
+        if let Some(has_failed) = self.has_failed
+            && self.attempt == state.slot.attempt()
+        {
+            state.outlier.end(has_failed, Instant::now);
+        }
     }
 }

@@ -4,6 +4,7 @@
 mod channel;
 mod config;
 mod entry;
+mod outlier;
 mod resend;
 mod slot;
 mod target;

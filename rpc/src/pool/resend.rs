@@ -8,8 +8,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 
-use super::{entry::Lease, target::Target};
+use super::{entry::Lease, outlier::Outlier, target::Target};
 use crate::{
     backoff::Backoff,
     call::{Batch, Body, BodyStream, Deliveries, Kept, Policy, Request, Response},
@@ -64,9 +65,8 @@ impl<'a, C: Connect> Attempts<'a, C> {
         retries: bool,
         request: &Request,
     ) -> Self {
-        // A layer above that can recall the call also retries it, and may have a better alternative
-        // than waiting.
-        let is_outermost = request.recall.is_none();
+        // A layer above that retries the call may have a better alternative than waiting.
+        let is_outermost = !request.is_retried;
         Self {
             target,
             channel,
@@ -86,38 +86,44 @@ impl<C: Connect> Policy for Attempts<'_, C> {
         if self.retries > 0 {
             request.metadata.set_previous_attempts(self.retries);
         }
-        let (method, recall) = (&request.method, request.recall.as_ref());
+        let (method, unsent) = (&request.method, &request.unsent);
         let mut lease = match target.ready() {
             Some(lease) => lease,
             // Boxed to keep the future small: most calls find an open connection.
             None => {
-                Box::pin(target.connected(
+                Box::pin(unsent.clone().wait(target.connected(
                     method,
                     request.deadline,
-                    recall,
                     (request.wait, self.channel),
-                ))
+                )))
                 .await?
             }
         };
         if !lease.claim(method.may_stream(), usize::MAX) {
-            lease =
-                Box::pin(target.overflow(lease, method, request.deadline, recall, self.channel))
-                    .await;
+            lease = Box::pin(
+                unsent.clone().wait(
+                    target
+                        .overflow(lease, method, request.deadline, self.channel)
+                        .map(Ok),
+                ),
+            )
+            .await?;
         }
         match lease.connection.dispatch(kept.copy()).await {
             Ok(mut response) => {
                 lease.answered();
+                lease.has_failed = Some(false);
                 target.throttle.succeeded();
                 if response.body.is_stream() {
                     response.body = Body::stream(Responses {
                         body: response.body,
-                        _lease: lease,
+                        lease,
                     });
                 }
                 Ok(response)
             }
             Err(status) => {
+                lease.has_failed = Some(Outlier::is_failure(&status));
                 self.lease = Some(lease);
                 Err(status)
             }
@@ -162,18 +168,31 @@ impl<C: Connect> Policy for Attempts<'_, C> {
 /// A response stream. The connection stays in use until the stream is dropped.
 struct Responses<C: Connect> {
     body: Body,
-    _lease: Lease<C>,
+    lease: Lease<C>,
+}
+
+impl<C: Connect> Responses<C> {
+    fn poll<T>(
+        &mut self,
+        poll: impl FnOnce(&mut Body) -> Poll<Option<Result<T>>>,
+    ) -> Poll<Option<Result<T>>> {
+        let polled = poll(&mut self.body);
+        if let Poll::Ready(Some(Err(status))) = &polled {
+            self.lease.has_failed = Some(Outlier::is_failure(status));
+        }
+        polled
+    }
 }
 
 impl<C: Connect> Unpin for Responses<C> {}
 
 impl<C: Connect> BodyStream for Responses<C> {
     fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut().body.poll_next(cx)
+        self.get_mut().poll(|it| it.poll_next(cx))
     }
 
     fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.get_mut().body.poll_batch(cx)
+        self.get_mut().poll(|it| it.poll_batch(cx))
     }
 
     fn trailers(self: Pin<&mut Self>) -> Metadata {

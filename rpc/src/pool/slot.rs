@@ -5,9 +5,9 @@ use std::{error::Error as _, mem, time::Duration};
 
 use super::config::PoolConfig;
 use crate::{
-    connectivity::{ChannelState, NetworkPath},
+    connection::{ChannelState, NetworkPath},
     dispatch::Silent,
-    platform::Instant,
+    platform::{Instant, after},
     status::Status,
 };
 
@@ -317,14 +317,6 @@ impl<K: Clone> Slot<K> {
         self.set_state(State::BackingOff { until, reason });
     }
 }
-
-/// Returns the time `duration` after `start`, or a time in the distant future if the sum is out of range.
-pub(super) fn after(start: Instant, duration: Duration) -> Instant {
-    start.checked_add(duration).unwrap_or(start + NEVER)
-}
-
-/// Thirty years.
-const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
 #[cfg(test)]
 mod tests {

@@ -3,21 +3,25 @@
 use std::{
     mem,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::AtomicUsize},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
 use super::{
     config::PoolConfig,
     entry::{Answer, Entry, Events, Lease},
-    slot::after,
 };
 use crate::{
-    call::{Codec, Deliveries, Expiry, Method, Recall, Side, Wait, unless_recalled},
+    call::{Codec, Deliveries, Expiry, Method, Side, Wait},
     code::Code,
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{Connect, Dispatch},
     method::ServiceDescriptor,
+    platform::after,
     platform::random_u64,
     retry::Throttle,
     status::{OneLine, Result, Status},
@@ -57,6 +61,7 @@ pub(super) struct Target<C: Connect> {
     restart_time: Duration,
     admit: Admit,
     events: Arc<Events>,
+    pub(super) destination: Destination,
     addressing: Addressing<C>,
     /// Limits the retries of calls to this peer.
     pub(super) throttle: Throttle,
@@ -134,6 +139,7 @@ impl<C: Connect> Target<C> {
             config,
             restart_time,
             admit,
+            destination: events.destination.clone(),
             events,
             addressing,
             throttle: Throttle::new(),
@@ -149,15 +155,13 @@ impl<C: Connect> Target<C> {
         self: &Arc<Self>,
         method: &Method,
         deadline: Option<Instant>,
-        recall: Option<&Arc<Recall>>,
         (wait, channel): (Wait, &Deliveries),
     ) -> Result<Lease<C>> {
         let mut expiry = Expiry::new(method.clone(), Side::Connect, deadline, None)?;
         let (mut has_waited, mut refusal) = (false, None);
         loop {
             // The listener is registered before the entries are checked. An event between the check and the wait is therefore not missed.
-            let mut changed = pin!(self.events.changed.notified());
-            changed.as_mut().enable();
+            let changed = self.destination.changed().notified();
             // `close` waits for one-way calls, and ends the wait of all others.
             if wait != Wait::No && method.descriptor().is_none_or(|it| !it.oneway) {
                 channel.check_open()?;
@@ -175,7 +179,7 @@ impl<C: Connect> Target<C> {
                 }
                 Err(status) => return Err(status),
             }
-            let changed = unless_recalled(recall, async {
+            let changed = async {
                 if wait == Wait::Yes {
                     // The end of a back-off is no event.
                     has_waited &= timeout(Wait::PAUSE, changed).await.is_ok();
@@ -183,7 +187,7 @@ impl<C: Connect> Target<C> {
                     changed.await;
                 }
                 Ok(())
-            });
+            };
             expiry
                 .run(pin!(changed))
                 .await
@@ -198,7 +202,6 @@ impl<C: Connect> Target<C> {
         mut full: Lease<C>,
         method: &Method,
         deadline: Option<Instant>,
-        recall: Option<&Arc<Recall>>,
         channel: &Deliveries,
     ) -> Lease<C> {
         static FULL: LogLimiter = LogLimiter::new();
@@ -221,7 +224,7 @@ impl<C: Connect> Target<C> {
                 None if entry.is_turned_away() => break,
                 None => {
                     Arc::new(self.member(Arc::clone(&entry)))
-                        .connected(method, deadline, recall, (Wait::No, channel))
+                        .connected(method, deadline, (Wait::No, channel))
                         .await
                 }
             };
@@ -292,13 +295,16 @@ impl<C: Connect> Target<C> {
         };
         let mut known = lock(addresses);
         known.look_up = LookUp::Never;
+        self.events
+            .checks_health
+            .store(members.len() > 1, Ordering::Relaxed);
         let removed = self.replace(&mut known.entries, members);
         drop(known);
         removed
             .iter()
             .flat_map(Entry::with_further)
             .for_each(|entry| entry.withdraw());
-        self.events.changed.notify_waiters();
+        self.destination.publish(None);
     }
 
     /// Returns the target of one address. It shares the connection with this target.
@@ -312,6 +318,7 @@ impl<C: Connect> Target<C> {
             restart_time: Duration::ZERO,
             admit: Box::new(move |has_waiter| (group.admit)(has_waiter)),
             events: Arc::clone(&self.events),
+            destination: entry.destination.clone(),
             addressing: Addressing::Single(entry),
             throttle: Throttle::new(),
             kept_bytes: Arc::clone(&self.kept_bytes),
@@ -358,12 +365,12 @@ impl<C: Connect> Target<C> {
             Addressing::Named(addresses) => addresses,
         };
         let mut addresses = lock(addresses);
-        let (chosen, all_open) = choose(&addresses.entries);
-        let chosen = chosen.map(Arc::clone);
         let now = Instant::now();
+        let (chosen, all_open) = choose(&addresses.entries, now);
+        let chosen = chosen.map(Arc::clone);
         let is_due = addresses
             .last_lookup
-            .is_some_and(|at| now >= at + REFRESH_INTERVAL);
+            .is_none_or(|at| now >= at + REFRESH_INTERVAL);
         if (is_due || !all_open) && chosen.is_some() && now >= addresses.next_maintenance {
             addresses.next_maintenance = now + MAINTENANCE_INTERVAL;
             let this = Arc::clone(self);
@@ -458,6 +465,7 @@ impl<C: Connect> Target<C> {
         let Addressing::Named(addresses) = &self.addressing else {
             return;
         };
+        self.events.check_due.notify_waiters();
         let mut known = lock(addresses);
         let is_old = known
             .last_lookup
@@ -489,6 +497,7 @@ impl<C: Connect> Target<C> {
 
     /// Looks up the name in a separate task. The caller has already set the state to [`LookUp::Running`].
     fn look_up(self: &Arc<Self>) {
+        self.destination.publish(None);
         let fail_on_drop = FailOnDrop(Arc::downgrade(self));
         let (connect, peer) = (Arc::clone(&self.connect), self.peer.clone());
         let limit = self.config.connect_timeout;
@@ -540,7 +549,7 @@ impl<C: Connect> Target<C> {
             entry.evict();
         }
         self.dial_missing(&entries);
-        self.events.changed.notify_waiters();
+        self.destination.publish(None);
     }
 
     /// Updates `entries` to the addresses in `peers`. Returns the entries that were removed.
@@ -589,9 +598,9 @@ fn no_members() -> Status {
     Status::unavailable("the group has no members: add some with `Group::set`").with_not_accepted()
 }
 
-/// Chooses two connections at random and returns the less busy one, and whether both were open. If one of them is not open, returns the
-/// least busy of all open connections.
-fn choose<C: Connect>(entries: &[Arc<Entry<C>>]) -> (Option<&Arc<Entry<C>>>, bool) {
+/// Chooses two connections at random and returns the less busy one, and whether both were open. If one of them is not open or
+/// is avoided, returns the best of all open connections, so that a group never avoids all members.
+fn choose<C: Connect>(entries: &[Arc<Entry<C>>], now: Instant) -> (Option<&Arc<Entry<C>>>, bool) {
     let count = entries.len();
     if count == 0 {
         return (None, false);
@@ -600,8 +609,8 @@ fn choose<C: Connect>(entries: &[Arc<Entry<C>>]) -> (Option<&Arc<Entry<C>>>, boo
     let first = (random >> 32) as usize % count;
     // A different entry, if there is more than one.
     let second = (first + 1 + (random as u32) as usize % count.max(2).saturating_sub(1)) % count;
-    match (entries[first].load(), entries[second].load()) {
-        (Some(one), Some(other)) => {
+    match (entries[first].load(now), entries[second].load(now)) {
+        (Some((false, one)), Some((false, other))) => {
             let at = if other < one { second } else { first };
             (Some(&entries[at]), true)
         }
@@ -610,7 +619,7 @@ fn choose<C: Connect>(entries: &[Arc<Entry<C>>]) -> (Option<&Arc<Entry<C>>>, boo
             let open = entries[first..]
                 .iter()
                 .chain(&entries[..first])
-                .filter_map(|entry| Some((entry.load()?, entry)));
+                .filter_map(|entry| Some((entry.load(now)?, entry)));
             let least = open.min_by_key(|(calls, _)| *calls);
             (least.map(|(_, entry)| entry), false)
         }

@@ -10,7 +10,8 @@ use crate::size_limits::SizeLimits;
 use crate::{
     call::{Body, Codec, Expiry, Request, Response, Side},
     code::Code,
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Channel, Dispatch},
     status::{Result, Status},
 };
@@ -97,6 +98,10 @@ impl<D: Dispatch> Dispatch for Relay<D> {
 
     fn size_limits(&self) -> SizeLimits {
         self.upstream.size_limits()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.upstream.destination()
     }
 
     fn channel_state(&self) -> ChannelState {

@@ -84,6 +84,7 @@ pub use config::{
     Compression, ConfigError, GrpcLimits, GrpcSettings, IrohSettings, Relays, RunnerConfig,
     ServerConfig, TlsSettings, WebOrigins,
 };
+pub(crate) use dual::is_serving;
 pub use dual::{
     DualChannel, DualConfig, DualStats, MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES, SideStats, Standing,
 };

@@ -241,7 +241,8 @@ pub(crate) struct Gates {
 }
 
 impl Gates {
-    pub(crate) fn new(router: Router, mode: Mode, migration: Migration) -> Result<Self> {
+    pub(crate) fn new(mut router: Router, mode: Mode, migration: Migration) -> Result<Self> {
+        router.identity.get_or_insert_default();
         check(&migration.current(), &router, mode)?;
         Ok(Self {
             router,

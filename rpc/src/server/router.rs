@@ -14,8 +14,9 @@ use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
     explain::warn,
+    metadata::HEALTH_PROBE,
     method::{MethodDescriptor, ServiceDescriptor},
-    peers::{ConnectedPeers, Session},
+    peers::{ConnectedPeers, ServerId, Session},
     status::Result,
 };
 
@@ -34,6 +35,8 @@ pub struct Router {
     pub(crate) extensions: Extensions,
     pub(crate) peers: Option<ConnectedPeers>,
     sizes: SizeLimits,
+    /// Set by a server that has several addresses.
+    pub(crate) identity: Option<ServerId>,
 }
 
 impl Router {
@@ -169,7 +172,17 @@ impl Router {
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn with_shutdown(mut self, shutdown: Shutdown) -> Self {
         self.extensions.insert(shutdown);
+        self.peers.iter().for_each(|it| it.set_limits(self.sizes));
         self
+    }
+
+    /// Applies the limits and the metrics of this router to the calls to a connected peer.
+    pub(crate) fn reverse(&self, channel: Channel) -> Channel {
+        let sizes = Some(channel.size_limits()).filter(|it| *it != SizeLimits::new());
+        self.layers
+            .iter()
+            .fold(channel, |channel, layer| layer.reverse_erased(channel))
+            .limits(sizes.unwrap_or(self.sizes))
     }
 
     /// Removes the service with this descriptor, if the router has it.
@@ -253,6 +266,14 @@ impl Router {
         match self.services.lookup(request) {
             Ok((_, method)) => request.resolve_to(method),
             Err(status) if status.is_wrong_codec() => return Err(status),
+            // The program has neither made this call nor serves it, so its layers must not count it.
+            Err(status)
+                if request.metadata.get(HEALTH_PROBE).is_some()
+                    && request.method.path() == "/grpc.health.v1.Health/Check"
+                    && self.services.fallback_for(request).is_none() =>
+            {
+                return Err(status);
+            }
             // A client in this process may have sent its own descriptor of a method that this router does not have. Layers must not take
             // such a method for a known one.
             Err(_) => unknown(&mut request.method),
@@ -275,7 +296,9 @@ impl Dispatch for Router {
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
         match self.route(&mut request) {
-            Ok(channel) => channel.dispatch_boxed(request),
+            Ok(channel) => ServerId::answer(self.identity.as_ref(), request, |it| {
+                channel.dispatch_boxed(it)
+            }),
             Err(status) => Box::pin(ready(Err(status))),
         }
     }
@@ -285,7 +308,9 @@ impl Dispatch for Router {
         mut request: Request,
     ) -> BoxFuture<'static, Result<Response>> {
         match self.route(&mut request) {
-            Ok(channel) => channel.owned(request),
+            Ok(channel) => {
+                ServerId::answer(self.identity.as_ref(), request, |it| channel.owned(it))
+            }
             Err(status) => Box::pin(ready(Err(status))),
         }
     }
@@ -425,6 +450,7 @@ trait ErasedLayer: Send + Sync {
     fn layer_erased(&self, inner: Channel, is_outermost: bool) -> Channel;
     fn standing_erased(&self, peer: &Peer) -> Option<Standing>;
     fn permits_erased(&self, peer: &Peer, path: &str) -> bool;
+    fn reverse_erased(&self, channel: Channel) -> Channel;
 }
 
 impl<L: Layer> ErasedLayer for L {
@@ -443,6 +469,10 @@ impl<L: Layer> ErasedLayer for L {
 
     fn permits_erased(&self, peer: &Peer, path: &str) -> bool {
         self.permits(peer, path)
+    }
+
+    fn reverse_erased(&self, channel: Channel) -> Channel {
+        self.reverse(channel)
     }
 }
 

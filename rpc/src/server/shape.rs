@@ -278,13 +278,13 @@ impl Call {
     {
         let stream = responses.map_err(|error| self.context.fail(error.into()))?;
         let metadata = self.context.headers(self.method)?;
-        let shutdown = match &self.context.0 {
-            _ if !stream.ends_at_shutdown() => None,
-            Some(context) => context.extension(),
-            None => self.extensions.get(),
+        let (shutdown, transport) = match &self.context.0 {
+            _ if !stream.ends_at_shutdown() => (None, None),
+            Some(context) => (context.extension(), context.extension()),
+            None => (self.extensions.get(), self.extensions.get()),
         };
         let body = Body::stream(Responses {
-            subscription: shutdown.map(Subscription::new),
+            subscription: shutdown.map(|it| Subscription::new(it, transport)),
             stream: Encoded::new(
                 stream,
                 Coding::of_responses(self.method),

@@ -8,7 +8,7 @@ use futures_util::{
 };
 
 use crate::{
-    call::Shutdown,
+    call::{Shutdown, Subscribed},
     dispatch::BoxFuture,
     status::{Result, Status},
 };
@@ -20,7 +20,10 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn new(shutdown: &Shutdown) -> Self {
+    pub(super) fn new(shutdown: &Shutdown, transport: Option<&Subscribed>) -> Self {
+        if let Some(transport) = transport {
+            transport.0.get_or_init(|| shutdown.clone());
+        }
         Self {
             shutdown: shutdown.clone().begun().boxed().fuse(),
             polls_left: LAST_POLLS,

@@ -102,15 +102,22 @@ impl OverIroh {
         gated: Router,
         stop: &CancellationToken,
     ) -> Result<Started> {
-        let local = |key, server: &IrohServer, dialler: Dialler| LocalServer {
-            key,
-            services: in_memory(
-                router.clone().with_shutdown(server.shutdown_signal()),
-                stop.clone(),
-            ),
-            connect_to_self,
-            connect_to_peer: dialler.clone().into_pool(),
-            dialler,
+        let local = |key: EndpointId, server: &IrohServer, dialler: Dialler| {
+            // A part of the key, with which clients of gRPC cannot dial the server.
+            router
+                .identity
+                .iter()
+                .for_each(|it| it.set(&key.to_string()[..20]));
+            LocalServer {
+                key,
+                services: in_memory(
+                    router.clone().with_shutdown(server.shutdown_signal()),
+                    stop.clone(),
+                ),
+                connect_to_self,
+                connect_to_peer: dialler.clone().into_pool(),
+                dialler,
+            }
         };
         #[cfg(feature = "testing")]
         if let Some(process) = Process::current().filter(|_| self.endpoint.is_none()) {

@@ -153,6 +153,7 @@ impl Serve {
             self.router = self.router.partial_reflection();
         }
         let peers = self.router.peers.get_or_insert_default().clone();
+        self.router.identity = Some(Default::default());
         let mode = self.mode()?;
         let gates = self
             .migration

@@ -16,7 +16,8 @@ use bytes::Bytes;
 
 use crate::{
     call::{Body, BodyStream, Codec, Request, Response},
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Dispatch, Layer},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -90,8 +91,11 @@ struct Counters {
 
 impl Faults {
     /// Creates a layer without faults. `seed` determines the faults that are enabled later.
+    ///
+    /// It also determines the jitter of back-offs on this thread, which decides the order of retries.
     #[must_use]
     pub fn new(seed: u64) -> Self {
+        crate::platform::seed_thread(seed);
         Self {
             seed,
             delay: None,
@@ -239,6 +243,10 @@ impl<D: Dispatch> Dispatch for Faulty<D> {
 
     fn size_limits(&self) -> SizeLimits {
         self.inner.size_limits()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.inner.destination()
     }
 
     fn channel_state(&self) -> ChannelState {

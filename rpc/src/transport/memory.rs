@@ -14,10 +14,10 @@ use std::{
 use bytes::Bytes;
 
 use super::oneway::OnewayCalls;
-use crate::{call::check_metadata, platform::Instant};
+use crate::{call::check_metadata, connection::Destination};
 use crate::{
     call::{Body, BodyStream, Codec, Extensions, Peer, Request, Response},
-    connectivity::{ChannelState, NetworkPath},
+    connection::{ChannelState, NetworkPath},
     dispatch::{BoxFuture, Channel, Dispatch},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -50,7 +50,7 @@ struct Way {
     session: Session,
     /// Contains `session`.
     extensions: Extensions,
-    since: Instant,
+    destination: Destination,
 }
 
 impl Way {
@@ -130,6 +130,10 @@ impl<D: Dispatch> Memory<D> {
 
     fn connect(inner: Arc<D>, codec: Codec, peer: Peer, mut connection: Connection) -> Self {
         let router = (&*inner as &dyn Any).downcast_ref::<Router>();
+        let hub = connection.offered.as_ref().and(router).cloned();
+        if let (Some(peers), Some(hub)) = (&connection.peers, &hub) {
+            peers.set_limits(hub.size_limits());
+        }
         let standing = connection
             .peers
             .as_ref()
@@ -139,10 +143,10 @@ impl<D: Dispatch> Memory<D> {
         let offer = connection.offered.clone().map(|router| {
             let peer = connection.server.clone().unwrap_or(Peer::Memory);
             let server = Presence::new(peer.clone(), router.standing(&peer), router.peers.as_ref());
-            server.begin()(Some(this.clone().into_offer()));
+            server.begin()(Some(this.clone().into_offer(router.clone())));
             let reverse = Memory::direction(Arc::new(router), codec, &server);
             connection.sessions.push(server);
-            reverse.into_offer()
+            reverse.into_offer(hub.unwrap_or_default())
         });
         client.begin()(offer);
         connection.sessions.push(client);
@@ -155,8 +159,10 @@ impl<D: Dispatch> Memory<D> {
             oneway: Arc::default(),
             session: caller.session.clone(),
             extensions: Extensions::new(),
-            since: Instant::now(),
+            destination: Destination::default(),
         };
+        way.destination
+            .follow(&caller.session.lifecycle().destination);
         way.extensions.insert(caller.session.clone());
         Self {
             inner,
@@ -166,8 +172,8 @@ impl<D: Dispatch> Memory<D> {
         }
     }
 
-    fn into_offer(self) -> Offer {
-        Box::new(|| Channel::new(self))
+    fn into_offer(self, caller: Router) -> Offer {
+        Box::new(move || caller.reverse(Channel::new(self)))
     }
 
     /// Sets the codec. Protobuf is used instead of postcard where the schemas are different.
@@ -272,12 +278,13 @@ impl<D: Dispatch> Dispatch for Memory<D> {
         })
     }
 
+    fn destination(&self) -> Option<Destination> {
+        Some(self.way.destination.clone())
+    }
+
     fn channel_state(&self) -> ChannelState {
         match self.way.session.check_open() {
-            Ok(()) => ChannelState::Connected {
-                since: self.way.since,
-                path: NetworkPath::Other,
-            },
+            Ok(()) => self.way.session.lifecycle().state(NetworkPath::Other),
             Err(status) => status.to_state(),
         }
     }

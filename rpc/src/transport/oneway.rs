@@ -1,11 +1,8 @@
 //! [`OnewayCalls`]: limits the one-way calls of a transport that would otherwise queue any number.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use tokio::{
@@ -14,7 +11,7 @@ use tokio::{
 };
 
 use crate::{
-    call::{Delivery, Request, Response},
+    call::{Delivery, Request, Response, STALLED_AFTER},
     platform::{Handle, timeout},
     status::{Result, Status},
 };
@@ -85,6 +82,3 @@ impl Default for OnewayCalls {
 
 /// Maximum number of one-way calls in flight.
 pub(super) const MAX_ONEWAY_IN_FLIGHT: usize = 1024;
-
-/// Maximum time for which a call waits for a place.
-const STALLED_AFTER: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use self::{
     changes::Changes,
     log_limiter::LogLimiter,
     places::Places,
-    recall::{Recall, unless_recalled},
+    recall::Recall,
 };
 use crate::check;
 
@@ -70,7 +70,7 @@ fn a_recall_reaches_a_call_that_begins_to_wait() {
         let recall = Arc::new(Recall::default());
         thread::scope(|scope| {
             scope.spawn(|| recall.set(true));
-            let call = unless_recalled::<()>(Some(&recall), std::future::pending());
+            let call = recall.calls().wait::<()>(std::future::pending());
             assert!(block_on(call).is_err());
         });
     });

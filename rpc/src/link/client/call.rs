@@ -22,8 +22,9 @@ use super::{
     stream,
 };
 use crate::{
-    call::{Body, Codec, Delivery, Recall, Request, Response, unless_recalled},
-    connectivity::ChannelState,
+    call::{Body, Codec, Delivery, Request, Response, Unsent},
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Dispatch},
     link::{
         io::Link,
@@ -54,22 +55,25 @@ impl<L: Link> Dispatch for Connection<L> {
         .inspect_err(refused)
     }
 
+    fn destination(&self) -> Option<Destination> {
+        Some(self.state().lifecycle.destination.clone())
+    }
+
     fn channel_state(&self) -> ChannelState {
-        let state = self.state();
-        match state.refusal() {
-            Some(reason) => reason.to_state(),
-            None if self.is_silent() => ChannelState::Silent,
-            None => ChannelState::Connected {
-                since: state.since,
-                path: state.link.network_path(),
-            },
-        }
+        self.state().lifecycle.state(self.link().network_path())
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async {
+        // The offer ends at once, also if the future is dropped.
+        let offer = self.end_offer();
+        Box::pin(async move {
             if !self.state().is_busy() && self.close_status().is_none() {
-                self.stop_serving().await;
+                if let Some(offer) = offer {
+                    offer.drained.cancelled().await;
+                }
+                if self.state().is_busy() {
+                    return Ok(());
+                }
                 self.close();
                 self.link().close_sent().await;
             }
@@ -185,8 +189,8 @@ impl<'a, L: Link> Call<'a, L> {
         let Some(request) = &self.request else {
             return Err(Status::internal("a call was polled after its end"));
         };
-        if let Some(status) = state.refusal() {
-            return Err(status);
+        if let Some(status) = state.lifecycle.refusal() {
+            return Err(status.with_not_accepted());
         }
         if let Some(message) = request.body.as_one() {
             check_size(
@@ -204,7 +208,7 @@ impl<'a, L: Link> Call<'a, L> {
             check(request.sizes)?;
             // More metadata than the server has announced would close the connection.
             let Some(of_server) = state.server_sizes.get() else {
-                self.phase = blocked(&request.recall, async {
+                self.phase = blocked(&request.unsent, async {
                     state.wait_for_sizes().await;
                     Ok(None)
                 });
@@ -216,7 +220,7 @@ impl<'a, L: Link> Call<'a, L> {
             && let Some(method) = request.method.descriptor()
         {
             let Some(services) = state.services() else {
-                self.phase = blocked(&request.recall, async {
+                self.phase = blocked(&request.unsent, async {
                     state.wait_for_hello().await.map(|()| None)
                 });
                 return Ok(());
@@ -233,7 +237,7 @@ impl<'a, L: Link> Call<'a, L> {
             if self.permit.is_none() {
                 let (method, deadline) = (request.method.clone(), request.deadline);
                 let is_nested = request.is_nested;
-                self.phase = blocked(&request.recall, async move {
+                self.phase = blocked(&request.unsent, async move {
                     let permit =
                         before(deadline, Permit::acquire(state, may_use_reserve, is_nested)).await;
                     permit
@@ -266,7 +270,7 @@ impl<'a, L: Link> Call<'a, L> {
         let caller = cx.waker().clone();
         let queued = lane.outbox.try_put(|out, calls| {
             // `State::fail_calls` and the end of a retired lane rely on these checks under the lock.
-            if state.close_status().is_some() || lane.outbox.is_retired() {
+            if state.lifecycle.end().is_some() || lane.outbox.is_retired() {
                 return Err(NotQueued::Closed);
             }
             let (is_alone, id) = (calls.expects_single(), calls.begin(caller));
@@ -297,7 +301,7 @@ impl<'a, L: Link> Call<'a, L> {
                 self.request = None;
             }
             Err(NotQueued::Full) => {
-                self.phase = blocked(&request.recall, async move {
+                self.phase = blocked(&request.unsent, async move {
                     lane.outbox.room().await;
                     Ok(None)
                 });
@@ -380,15 +384,12 @@ fn cancel<T>(outbox: &Outbox<T>, id: RequestId) {
     });
 }
 
-/// Returns the phase of a call that waits for `until`, unless its request is recalled.
+/// Returns the phase of a call that waits for `until`, unless its request is taken back.
 fn blocked<'a, L: Link>(
-    recall: &Option<Arc<Recall>>,
+    unsent: &Unsent,
     until: impl Future<Output = Result<Option<Permit<'a, L>>>> + Send + 'a,
 ) -> Phase<'a, L> {
-    let recall = recall.clone();
-    Phase::Blocked(Box::pin(async move {
-        unless_recalled(recall.as_ref(), until).await
-    }))
+    Phase::Blocked(Box::pin(unsent.clone().wait(until)))
 }
 
 /// Returns the output of `future`, or `None` if the future is not ready when it is polled after the deadline.

@@ -1,13 +1,9 @@
 //! Handle to a client's connection.
 
-use std::{
-    borrow::Cow,
-    fmt,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::{
     duplex::Duplex,
@@ -19,6 +15,7 @@ use super::{
 };
 use crate::{
     call::{Delivery, GRACE, Request},
+    connection::{Lifecycle, Phase},
     link::{
         io::{CloseCode, Link},
         server::CallCount,
@@ -54,16 +51,31 @@ struct Handle<L: Link> {
 )]
 enum OnDrop {
     Close,
-    /// Shuts down the server of the offered services, which then closes the connection.
-    Drain(watch::Sender<Option<Instant>>),
+    Drain(Offering),
     Nothing,
+}
+
+/// Controls the server of the offered services. That server closes the connection when it has drained
+/// and this value was dropped.
+pub(crate) struct Offering {
+    pub(crate) stop: watch::Sender<Option<Instant>>,
+    pub(crate) drained: CancellationToken,
+}
+
+impl Offering {
+    /// Begins the grace period, and returns whether that is new.
+    fn end(&self) -> bool {
+        self.stop.send_if_modified(|until| {
+            until.is_none() && until.replace(Instant::now() + GRACE).is_none()
+        })
+    }
 }
 
 impl<L: Link> Drop for Handle<L> {
     fn drop(&mut self) {
         match &self.on_drop {
             OnDrop::Close => self.state.link.close(CloseCode::Done, "no longer used"),
-            OnDrop::Drain(drain) => _ = drain.send(Some(Instant::now() + GRACE)),
+            OnDrop::Drain(offer) => _ = offer.end(),
             OnDrop::Nothing => {}
         }
     }
@@ -80,7 +92,7 @@ impl<L: Link> Connection<L> {
         config: LivenessConfig,
         offer: (u32, Services),
         served: Arc<CallCount>,
-        drain: watch::Sender<Option<Instant>>,
+        drain: Offering,
     ) -> Self {
         let state = State::new(link, config, Some(Duplex::new(Some(offer), served)));
         Self::start(state, OnDrop::Drain(drain))
@@ -106,12 +118,19 @@ impl<L: Link> Connection<L> {
         }))
     }
 
-    /// Completes the calls of the peer, if this side offers services.
-    pub(super) async fn stop_serving(&self) {
-        if let OnDrop::Drain(drain) = &self.0.on_drop {
-            let _ = drain.send(Some(Instant::now() + GRACE));
-            self.closed().await;
+    /// Ends the offer of services, if there is one. The calls of this side continue.
+    pub(super) fn end_offer(&self) -> Option<&Offering> {
+        let OnDrop::Drain(offer) = &self.0.on_drop else {
+            return None;
+        };
+        if offer.end() {
+            self.0.lanes.withdraw_offer();
         }
+        Some(offer)
+    }
+
+    pub(crate) fn lifecycle(&self) -> &Lifecycle {
+        &self.state().lifecycle
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -123,7 +142,7 @@ impl<L: Link> Connection<L> {
     }
 
     pub(crate) fn is_silent(&self) -> bool {
-        self.state().is_silent.load(Ordering::Relaxed)
+        !self.lifecycle().is_ready()
     }
 }
 
@@ -139,6 +158,7 @@ impl<L: Link> Connection<L> {
     }
 
     fn start(state: State<L>, on_drop: OnDrop) -> Self {
+        state.lifecycle.enter(Phase::Ready);
         let state = Arc::new(state);
         let lanes = Arc::new(Lanes::new(Arc::clone(&state)));
         // The first lane carries the hello, so it is opened before the first call.
@@ -158,14 +178,14 @@ impl<L: Link> Connection<L> {
     /// Returns the status of further calls, if the connection is closed.
     #[must_use]
     pub fn close_status(&self) -> Option<Status> {
-        self.state().close_status().cloned()
+        self.lifecycle().end()
     }
 
     /// Resolves when the connection accepts no new calls, with the reason.
     ///
     /// The connection is closed, or the server is shutting down and only completes the calls in flight.
     pub async fn retired(&self) -> Status {
-        self.state().wait_for_refusal().await
+        self.lifecycle().retired().await
     }
 
     /// Resolves when a pool should use another connection: this one is retired, or its server was
@@ -173,17 +193,15 @@ impl<L: Link> Connection<L> {
     /// the server cannot move to another one.
     #[cfg(feature = "iroh")]
     pub(crate) async fn unfit(&self) -> Status {
-        tokio::select! {
-            biased;
-            status = self.retired() => status,
-            status = self.state().wait_for_suspicion(), if self.state().offer().is_none() => status,
+        match self.state().offer() {
+            Some(_) => self.retired().await,
+            None => self.lifecycle().unfit().await,
         }
     }
 
     /// Resolves when the connection is closed, with the reason.
     pub async fn closed(&self) -> Status {
-        self.state().wait_for_close().await;
-        self.state().closed_status()
+        self.lifecycle().closed().await
     }
 
     /// Closes the connection immediately. Calls in flight fail with `UNAVAILABLE`.
@@ -270,7 +288,7 @@ impl<L: Link> fmt::Debug for Connection<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connection")
             .field("peer", &self.state().link.peer())
-            .field("closed", &self.state().close_status())
+            .field("closed", &self.close_status())
             .finish_non_exhaustive()
     }
 }

@@ -17,8 +17,8 @@ use std::{
 };
 
 use crate::{
+    admission::Places,
     link::{io::Link, server::CallCount, services::Services, silence::while_heard},
-    places::Places,
 };
 
 /// State of a connection with calls in both directions.

@@ -119,7 +119,7 @@ pub(super) async fn run<L: Link>(
         LaneEnd::Finished => {
             // The server has drained. Large responses may still arrive on their own streams, and the code with which the server closes the
             // connection decides about the remaining calls.
-            let closed = Box::pin(timeout(CLOSE_TIMEOUT, state.wait_for_close())).await;
+            let closed = Box::pin(timeout(CLOSE_TIMEOUT, state.lifecycle.closed())).await;
             if closed.is_ok() {
                 return;
             }

@@ -80,20 +80,10 @@ impl<L: Link> Lanes<L> {
         open.retain(|lane| lane.outbox.takes_calls());
         let spread = self.spread.load(Ordering::Relaxed);
         if open.len() < spread {
-            let lane = Arc::new(Lane::new(&self.state));
-            // The hello must be the first frame, so it is queued before other threads can see the lane.
-            lane.outbox.put(Wake::Now, |out| {
-                put_client_hello(priority, self.state.offer(), out)
-            });
+            let lane = self.start(priority, false);
             open.push(Arc::clone(&lane));
             // This fails if an earlier lane was the first. That lane has ended, so calls continue to find their lane in `open`.
             let _ = lanes.first.set(Arc::clone(&lane));
-            self.runtime.spawn(lane::run(
-                Arc::clone(&self.state),
-                Arc::clone(&lane),
-                priority,
-                ReadingTask::new(&self.state),
-            ));
             return lane;
         }
         open.iter()
@@ -101,6 +91,26 @@ impl<L: Link> Lanes<L> {
             .min_by_key(|lane| lane.outbox.queued_bytes())
             .map(Arc::clone)
             .expect("at least one lane is open, because `spread` is not zero")
+    }
+
+    /// Tells the server that this side takes no further calls. Only a new lane can carry a hello.
+    pub(super) fn withdraw_offer(&self) {
+        self.start(Priority::Critical, true);
+    }
+
+    fn start(&self, priority: Priority, is_withdrawal: bool) -> Arc<Lane<L>> {
+        let lane = Arc::new(Lane::new(&self.state));
+        // The hello must be the first frame, so it is queued before other threads can see the lane.
+        lane.outbox.put(Wake::Now, |out| {
+            put_client_hello(priority, self.state.offer(), is_withdrawal, out)
+        });
+        self.runtime.spawn(lane::run(
+            Arc::clone(&self.state),
+            Arc::clone(&lane),
+            priority,
+            ReadingTask::new(&self.state),
+        ));
+        lane
     }
 
     /// Makes further calls use new lanes.

@@ -18,4 +18,6 @@ mod state;
 mod stream;
 
 pub use connection::Connection;
+#[cfg(feature = "iroh")]
+pub(crate) use connection::Offering;
 pub use liveness::LivenessConfig;

@@ -2,16 +2,14 @@
 //!
 //! While calls wait, the task sends a Ping at intervals and expects a Pong. Independently of calls it detects a server that is silent.
 
-use std::{
-    mem,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{mem, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 
 use super::{lanes::Lanes, state::State};
 use crate::{
+    connection::Phase,
+    dispatch::BoxFuture,
     link::{
         io::{CloseCode, Link, Packets},
         lane::Wake,
@@ -54,9 +52,11 @@ pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
 async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
     let (mut packets, mut last_loss) = (state.link.packets(), None);
+    let mut paths = publish_paths(state);
     let broken = loop {
         select! {
             broken = state.link.closed() => break broken,
+            () = &mut paths => {}
             () = busy_interval(state) => spread_over_loss(&lanes, &mut packets, &mut last_loss),
         }
     };
@@ -70,6 +70,7 @@ async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     let status = select! {
         broken = &mut closed => return state.on_lost(&broken).await,
         status = ping(&lanes) => status,
+        () = publish_paths(state) => return,
         status = detect_silence(&lanes) => status,
     };
     tracing::warn!(peer = %state.link.peer(), %status, "closing the connection");
@@ -77,6 +78,17 @@ async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     state
         .link
         .close(CloseCode::Unresponsive, "no answer to a ping");
+}
+
+/// Publishes the changes of the network path. Never completes.
+fn publish_paths<L: Link>(state: &State<L>) -> BoxFuture<'_, ()> {
+    let watched = state
+        .link
+        .watch_path(|| state.lifecycle.destination.publish(None));
+    Box::pin(async {
+        watched.await;
+        std::future::pending().await
+    })
 }
 
 /// Fails all calls of a connection when its monitor ends.
@@ -120,11 +132,10 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
             lane.outbox
                 .put(Wake::Now, |out| put_ping(out, KEEP_ALIVE_ID));
         }
-        state
-            .is_silent
-            .store(silence.is_suspect(), Ordering::Relaxed);
         if silence.is_suspect() {
             state.suspect(silence.length());
+        } else {
+            state.lifecycle.enter(Phase::Ready);
         }
         let now = silence.has_missed_probe() && state.is_busy()
             || silence.is_suspect() && state.offer().is_some();

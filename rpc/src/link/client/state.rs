@@ -1,15 +1,12 @@
 //! State of a client's connection, shared by its handles, its calls and its tasks.
 
 use std::{
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 
 use bytes::BytesMut;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::{
     calls::{Calls, fail_all},
@@ -19,7 +16,9 @@ use super::{
     reserve::Reserve,
 };
 use crate::{
+    admission::Places,
     call::{Method, Request},
+    connection::{Destination, Lifecycle, Phase},
     dispatch::Silent,
     link::{
         budget::Budget,
@@ -31,7 +30,6 @@ use crate::{
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
     },
     padded::Padded,
-    places::Places,
     status::{OneLine, Result, Status},
     wire::{Hello, MethodRef, RequestHead, WireError},
 };
@@ -63,23 +61,12 @@ pub(super) struct State<L: Link> {
     pub(super) reserve: Reserve,
     pub(super) duplex: Option<Box<Duplex>>,
     pub(super) liveness: Liveness,
-    pub(super) since: Instant,
-    /// Whether the server is suspected at this moment.
-    pub(super) is_silent: AtomicBool,
+    /// Its destination also announces the arrival of `services` and `server_sizes`.
+    pub(super) lifecycle: Lifecycle,
     /// Services from the server's hello. Set once.
     services: OnceLock<RemoteServices>,
     /// Limit for metadata from the server's first Pong.
     pub(super) server_sizes: OnceLock<SizeLimits>,
-    /// Becomes true when the hello has arrived or the connection is closed.
-    on_hello: watch::Sender<bool>,
-    /// Whether the server has announced that it is shutting down.
-    draining: AtomicBool,
-    /// Status of further calls, once the connection is closed.
-    closed: OnceLock<Status>,
-    /// Status for pools, once the server was suspected. The connection itself still takes calls.
-    suspected: OnceLock<Status>,
-    /// Notified when `server_sizes`, `closed`, `draining` or `suspected` changes.
-    on_end: Notify,
     /// Number of tasks that read responses.
     readers: watch::Sender<usize>,
 }
@@ -100,15 +87,9 @@ impl<L: Link> State<L> {
             reserve: Reserve::default(),
             duplex,
             liveness: Liveness::new(config),
-            since: Instant::now(),
-            is_silent: AtomicBool::new(false),
+            lifecycle: Lifecycle::new(Destination::default()),
             services: OnceLock::new(),
             server_sizes: OnceLock::new(),
-            on_hello: watch::Sender::new(false),
-            draining: AtomicBool::new(false),
-            closed: OnceLock::new(),
-            suspected: OnceLock::new(),
-            on_end: Notify::new(),
             readers: watch::Sender::new(0),
         }
     }
@@ -154,26 +135,10 @@ impl<L: Link> State<L> {
             || self.duplex.as_ref().is_some_and(|it| it.nested.is_busy())
     }
 
-    /// Returns the reason why the connection accepts no new calls, if there is one.
-    pub(super) fn refusal(&self) -> Option<Status> {
-        if let Some(status) = self.closed.get() {
-            return Some(status.clone().with_not_accepted());
-        }
-        self.draining
-            .load(Ordering::Relaxed)
-            .then(|| self.draining_status())
-    }
-
-    /// Returns the status of further calls, if the connection is closed.
-    pub(super) fn close_status(&self) -> Option<&Status> {
-        self.closed.get()
-    }
-
     /// Returns the status of the closed connection.
     pub(super) fn closed_status(&self) -> Status {
-        self.closed
-            .get()
-            .cloned()
+        self.lifecycle
+            .end()
             .unwrap_or_else(|| Status::unavailable("the connection is closed"))
     }
 
@@ -192,8 +157,8 @@ impl<L: Link> State<L> {
     /// Handles a hello of the server: the first one, or a later one that announces a shutdown.
     pub(super) fn on_hello(&self, hello: Hello) {
         if hello.draining {
-            self.draining.store(true, Ordering::Release);
-            self.on_end.notify_waiters();
+            self.lifecycle
+                .enter(Phase::Draining(self.draining_status()));
         }
         let max_calls = hello.max_calls.clamp(1, 1 << 20) as usize;
         if self
@@ -207,7 +172,7 @@ impl<L: Link> State<L> {
             if !self.is_reverse() {
                 self.link.allow_uni_streams(hello.max_calls);
             }
-            self.on_hello.send_replace(true);
+            self.lifecycle.destination.publish(None);
         }
     }
 
@@ -219,11 +184,10 @@ impl<L: Link> State<L> {
         if self.services.get().is_some() {
             return Ok(());
         }
-        let mut on_hello = self.on_hello.subscribe();
-        let arrived = async { drop(on_hello.wait_for(|arrived| *arrived).await) };
+        let arrived = self.wait_for(&self.services);
         let arrived = while_heard(&self.link, HELLO_TIMEOUT, arrived).await;
-        match (arrived, self.closed.get()) {
-            (_, Some(status)) => Err(status.clone().with_not_accepted()),
+        match (arrived, self.lifecycle.end()) {
+            (_, Some(status)) => Err(status.with_not_accepted()),
             (Some(()), None) => Ok(()),
             (None, None) => Err(Status::unavailable(format!(
                 "{} sent no hello within {HELLO_TIMEOUT:?}: is it a server of this protocol?",
@@ -235,19 +199,14 @@ impl<L: Link> State<L> {
 
     pub(super) fn on_sizes(&self, sizes: SizeLimits) {
         if self.server_sizes.set(sizes).is_ok() {
-            self.on_end.notify_waiters();
+            self.lifecycle.destination.publish(None);
         }
     }
 
     /// Waits until the limits of the server are known, or the connection is closed. A server without a
     /// hello has the defaults.
     pub(super) async fn wait_for_sizes(&self) {
-        let known = self.wait_until(|| {
-            self.server_sizes
-                .get()
-                .map(drop)
-                .or_else(|| self.closed.get().map(drop))
-        });
+        let known = self.wait_for(&self.server_sizes);
         if while_heard(&self.link, HELLO_TIMEOUT, known)
             .await
             .is_none()
@@ -256,50 +215,25 @@ impl<L: Link> State<L> {
         }
     }
 
-    /// Waits until the connection is closed.
-    pub(super) async fn wait_for_close(&self) {
-        self.wait_until(|| self.closed.get().map(|_| ())).await;
-    }
-
-    /// Waits until the connection accepts no new calls, and returns the reason.
-    pub(super) async fn wait_for_refusal(&self) -> Status {
-        self.wait_until(|| match self.closed.get() {
-            Some(status) => Some(status.clone()),
-            None if self.draining.load(Ordering::Acquire) => Some(self.draining_status()),
-            None => None,
-        })
-        .await
+    /// Waits until a value has arrived, or the connection is closed.
+    async fn wait_for<T>(&self, value: &OnceLock<T>) {
+        let is_over = || value.get().is_some() || self.lifecycle.end().is_some();
+        self.lifecycle
+            .destination
+            .until(|| is_over().then_some(()))
+            .await;
     }
 
     /// Records that the server has been silent for this time.
     pub(super) fn suspect(&self, silent: Duration) {
-        self.suspected.get_or_init(|| {
-            let peer = self.link.peer();
+        let (peer, patience) = (
+            self.link.peer(),
+            self.liveness.config.timeout.min(MAX_OUTAGE),
+        );
+        let until = Instant::now() + patience.saturating_sub(silent);
+        let status = Status::unavailable(format!("{peer} is silent")).with_source(Silent { until });
+        if self.lifecycle.enter(Phase::Suspect(status)) {
             tracing::info!(%peer, ?silent, "the server is silent; calls in flight wait for it");
-            let patience = self.liveness.config.timeout.min(MAX_OUTAGE);
-            let until = Instant::now() + patience.saturating_sub(silent);
-            Status::unavailable(format!("{peer} is silent")).with_source(Silent { until })
-        });
-        self.on_end.notify_waiters();
-    }
-
-    /// Waits until the server is suspected, and returns the reason.
-    #[cfg(feature = "iroh")]
-    pub(super) async fn wait_for_suspicion(&self) -> Status {
-        self.wait_until(|| self.suspected.get().cloned()).await
-    }
-
-    /// Waits until `condition` returns a value. The condition is checked whenever `on_end` is notified.
-    async fn wait_until<T>(&self, condition: impl Fn() -> Option<T>) -> T {
-        loop {
-            let notified = self.on_end.notified();
-            tokio::pin!(notified);
-            // Register before the check: a change after the check then still wakes this task.
-            notified.as_mut().enable();
-            if let Some(value) = condition() {
-                return value;
-            }
-            notified.await;
         }
     }
 
@@ -341,11 +275,9 @@ impl<L: Link> State<L> {
 
     /// Refuses further calls with `status`. Returns false if the connection was closed already.
     pub(super) fn refuse(&self, status: Status) -> bool {
-        let is_first = self.closed.set(status).is_ok();
+        let is_first = self.lifecycle.enter(Phase::Closed(status));
         if is_first {
             self.places.close();
-            self.on_hello.send_replace(true);
-            self.on_end.notify_waiters();
             self.liveness.on_call();
         }
         is_first
@@ -395,9 +327,8 @@ impl<L: Link> State<L> {
                 read_status(Side::Client, error)
             }
             ReadError::Broken(broken) => self
-                .closed
-                .get()
-                .cloned()
+                .lifecycle
+                .end()
                 .unwrap_or_else(|| self.lost_status(broken)),
         }
     }

@@ -7,7 +7,7 @@ use tokio::task::AbortHandle;
 
 use super::{connection::Connection, permit::OwnedPermit};
 use crate::{
-    call::{Body, Codec, Request, Response, unless_recalled},
+    call::{Body, Codec, Request, Response},
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
         stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority, wire_status},
@@ -31,7 +31,7 @@ pub(super) async fn call<L: Link>(
         let opened = state.link.open_bi().await;
         opened.map_err(|broken| state.broken_status(&broken).with_not_accepted())
     };
-    let (mut send, recv) = unless_recalled(request.recall.as_ref(), opened).await?;
+    let (mut send, recv) = request.unsent.clone().wait(opened).await?;
     set_priority(&mut send, request.priority);
     let mut writer = CallWriter::new(
         send,

@@ -1,19 +1,19 @@
 //! Calls in flight on a connection of a server, and their limits.
 
 use std::{
-    collections::{HashMap, hash_map::Entry},
+    collections::{BTreeMap, HashMap, hash_map::Entry},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use tokio::{sync::Notify, task::AbortHandle};
+use tokio::task::AbortHandle;
 
 use crate::{
-    link::{accounts::Accounts, limits::DEFAULT_MAX_CALLS},
-    quota::Account,
+    admission::{Account, Accounts, Full, Rank},
+    link::limits::DEFAULT_MAX_CALLS,
     status::Status,
     wire::{RequestId, WireError},
 };
@@ -44,12 +44,10 @@ impl Default for Limits {
 /// Number of calls in flight of one peer over all its connections, and their limit.
 #[derive(Debug)]
 pub struct CallCount {
+    /// Used only without `accounts`, by a program that serves a `Link` of its own.
     calls: AtomicUsize,
     limit: usize,
-    accounts: Option<Accounts>,
-    /// Whether the latest connection of the peer has found no place.
-    is_crowded: AtomicBool,
-    pub(super) on_crowded: Notify,
+    accounts: Option<Arc<Accounts>>,
 }
 
 impl CallCount {
@@ -60,68 +58,36 @@ impl CallCount {
             calls: AtomicUsize::new(0),
             limit,
             accounts: None,
-            is_crowded: AtomicBool::new(false),
-            on_crowded: Notify::const_new(),
         }
     }
 
-    /// Also counts the use of limits that the peer shares with others.
     #[cfg(feature = "iroh")]
-    pub(crate) fn with_accounts(mut self, accounts: Accounts) -> Self {
-        self.accounts = Some(accounts);
-        self
+    pub(crate) fn of(accounts: &Arc<Accounts>) -> Self {
+        Self {
+            accounts: Some(Arc::clone(accounts)),
+            ..Self::new(accounts.max_calls)
+        }
     }
 
-    /// Returns whether no call is in flight.
     pub(crate) fn is_idle(&self) -> bool {
-        self.calls.load(Ordering::Relaxed) == 0
+        self.accounts().is_none_or(|it| it.in_flight() == 0)
     }
 
-    /// Records whether a new connection of the peer needs the place of a dead one.
-    #[cfg(feature = "iroh")]
-    pub(crate) fn set_crowded(&self, is_crowded: bool) {
-        self.is_crowded.store(is_crowded, Ordering::Relaxed);
-        if is_crowded {
-            self.on_crowded.notify_waiters();
+    pub(crate) fn accounts(&self) -> Option<&Accounts> {
+        self.accounts.as_deref()
+    }
+
+    fn add(&self, place: Rank) {
+        match &self.accounts {
+            Some(accounts) => accounts.of(place).add(1),
+            None => _ = self.calls.fetch_add(1, Ordering::Relaxed),
         }
     }
 
-    pub(super) fn is_crowded(&self) -> bool {
-        self.is_crowded.load(Ordering::Relaxed)
-    }
-
-    pub(crate) const fn accounts(&self) -> Option<&Accounts> {
-        self.accounts.as_ref()
-    }
-
-    fn add(&self, place: Place) {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        if let Some(accounts) = &self.accounts {
-            accounts.of(place).add(1);
-        }
-    }
-
-    fn sub(&self, place: Place) {
-        self.calls.fetch_sub(1, Ordering::Relaxed);
-        if let Some(accounts) = &self.accounts {
-            accounts.of(place).give_back(1);
-        }
-    }
-}
-
-/// Place of a call among the calls of the whole server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
-    Normal,
-    /// In the reserve for critical methods.
-    Critical,
-}
-
-impl Accounts {
-    fn of(&self, place: Place) -> &Account {
-        match place {
-            Place::Normal => &self.calls,
-            Place::Critical => &self.critical_calls,
+    fn sub(&self, place: Rank) {
+        match &self.accounts {
+            Some(accounts) => accounts.of(place).give_back(1),
+            None => _ = self.calls.fetch_sub(1, Ordering::Relaxed),
         }
     }
 }
@@ -194,45 +160,41 @@ impl Calls {
         &self,
         calls: usize,
         is_critical: impl FnOnce() -> bool,
-    ) -> Result<Place, Status> {
-        let peer = &self.peer_calls;
-        if peer.calls.load(Ordering::Relaxed) >= peer.limit {
-            return Err(Status::resource_exhausted(format!(
+    ) -> Result<Rank, Status> {
+        let (peer, limit) = (&self.peer_calls, self.limits.max_calls as usize);
+        let admitted = match &peer.accounts {
+            Some(accounts) => accounts.admit(Account::has_room, is_critical),
+            None if peer.calls.load(Ordering::Relaxed) < peer.limit => Ok(Rank::Normal),
+            None => Err(Full::Peer),
+        };
+        let message = match admitted {
+            Err(Full::Peer) => format!(
                 "{} calls of this peer are in flight over all its connections, its limit (`AcceptConfig::max_calls_per_peer`): wait for some to end",
                 peer.limit
-            ))
-            .with_not_accepted());
-        }
-        let limit = self.limits.max_calls as usize;
-        let refused_from = limit
-            .saturating_mul(LIMIT_TOLERANCE)
-            .saturating_add(EXTRA_CALLS);
-        if calls >= refused_from {
-            return Err(Status::resource_exhausted(format!(
-                "more than {limit} calls are in flight on this connection, its limit (`Limits::max_calls`): wait for some to end"
-            ))
-            .with_not_accepted());
-        }
-        match &peer.accounts {
-            Some(accounts) if !accounts.calls.has_room() => {
-                if accounts.critical_calls.has_room() && is_critical() {
-                    return Ok(Place::Critical);
-                }
-                Err(Status::resource_exhausted(format!(
-                    "the server has no room for another call of this peer: all peers share {} calls (`IrohServer::max_calls`)",
-                    accounts.calls.limit()
-                ))
-                .with_not_accepted())
+            ),
+            _ if calls
+                >= limit
+                    .saturating_mul(LIMIT_TOLERANCE)
+                    .saturating_add(EXTRA_CALLS) =>
+            {
+                format!(
+                    "more than {limit} calls are in flight on this connection, its limit (`Limits::max_calls`): wait for some to end"
+                )
             }
-            _ => Ok(Place::Normal),
-        }
+            Ok(rank) => return Ok(rank),
+            Err(_) => format!(
+                "the server has no room for another call of this peer: all peers share {} calls (`IrohServer::max_calls`)",
+                peer.accounts().map_or(0, |it| it.calls.limit())
+            ),
+        };
+        Err(Status::resource_exhausted(message).with_not_accepted())
     }
 
     /// Adds a call and returns its serial number. The call must be removed with [`end`](Self::end).
     ///
     /// # Errors
     /// The id is in use.
-    pub(super) fn begin(&self, id: RequestId, place: Place) -> Result<u64, WireError> {
+    pub(super) fn begin(&self, id: RequestId, place: Rank) -> Result<u64, WireError> {
         let mut table = self.lock();
         let serial = table.next_serial;
         match table.running.entry(id) {
@@ -247,7 +209,7 @@ impl Calls {
     }
 
     /// Removes a call, unless it was cancelled already.
-    pub(super) fn end(&self, id: RequestId, serial: u64, place: Place) {
+    pub(super) fn end(&self, id: RequestId, serial: u64, place: Rank) {
         self.remove_if(id, |call| call.serial == serial);
         self.peer_calls.sub(place);
     }
@@ -297,13 +259,14 @@ impl Calls {
         let mut table = self.lock();
         // A lane that runs on another thread can still begin a call.
         table.is_closed = true;
-        let tasks: Vec<_> = table
-            .running
-            .values_mut()
-            .filter_map(|call| call.task.take())
-            .collect();
+        let tasks = BTreeMap::from_iter(
+            table
+                .running
+                .values_mut()
+                .filter_map(|call| Some((call.serial, call.task.take()?))),
+        );
         drop(table);
-        tasks.iter().for_each(AbortHandle::abort);
+        tasks.values().for_each(AbortHandle::abort);
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
@@ -333,14 +296,14 @@ mod tests {
             Err(WireError::RequestId)
         );
         for is_cancelled in [false, true] {
-            let serial = calls.begin(id, Place::Normal).unwrap();
+            let serial = calls.begin(id, Rank::Normal).unwrap();
             calls.set_task(id, serial, tokio::spawn(async {}).abort_handle());
             assert_eq!(calls.check_id(id), Err(WireError::RequestId));
             assert_eq!(calls.check_id(other), Ok(1));
             if is_cancelled {
                 calls.cancel(id);
             } else {
-                calls.end(id, serial, Place::Normal);
+                calls.end(id, serial, Rank::Normal);
             }
             assert_eq!(calls.check_id(id), Ok(0));
         }

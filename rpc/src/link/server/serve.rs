@@ -57,10 +57,11 @@ pub(crate) async fn serve_in<L: Link, D: Dispatch>(
     let _abort = AbortOnDrop(Arc::clone(&state));
     // The detection has its own task, so that new streams do not wake it.
     let mut silence = JoinSet::new();
-    if state.link.max_silence().is_some() && !matches!(*state.direction(), Direction::Reverse) {
+    if state.link.max_silence().is_some() && !matches!(*state.direction(), Direction::Reverse(_)) {
         silence.spawn(close_when_silent(Arc::clone(&state)));
     }
     let mut streams = JoinSet::new();
+    let handle = drain.clone();
     let mut drains = pin!(drain_begins(&mut drain));
     let until = loop {
         select! {
@@ -79,16 +80,17 @@ pub(crate) async fn serve_in<L: Link, D: Dispatch>(
         }
     };
     // Boxed, so that open connections do not keep the memory of their shutdown.
-    Box::pin(shut_down(&state, &mut streams, until)).await;
+    Box::pin(shut_down(&state, &mut streams, until, handle)).await;
 }
 
 async fn shut_down<L: Link, D: Dispatch>(
     state: &Arc<State<L, D>>,
     streams: &mut JoinSet<()>,
     until: Instant,
+    mut handle: Drain,
 ) {
     state.begin_drain();
-    loop {
+    let (code, reason) = loop {
         select! {
             // New calls are still accepted as streams, and refused with a status.
             Ok((send, recv)) = state.link.accept_bi() => {
@@ -96,7 +98,11 @@ async fn shut_down<L: Link, D: Dispatch>(
             }
             ended = streams.join_next() => if ended.is_none() {
                 own_calls_end(state, until).await;
-                return state.link.close(state.drained_code(), "the server has shut down");
+                break (state.drained_code(), "the server has shut down");
+            },
+            // The subscriber may be asleep, and would acknowledge neither the end of a lane nor a call.
+            () = state.on_cut.notified() => if state.is_drained() && !answers(state, STRAGGLER_TIME).await {
+                break (CloseCode::Shutdown, "the server shuts down");
             },
             () = sleep_until(until) => {
                 tracing::warn!(
@@ -104,11 +110,37 @@ async fn shut_down<L: Link, D: Dispatch>(
                     calls = state.calls.len(),
                     "aborted calls that did not end before the deadline of the shutdown"
                 );
-                return state.link.close(CloseCode::Shutdown, "the server shuts down");
+                break (CloseCode::Shutdown, "the server shuts down");
+            }
+        }
+    };
+    let is_offer = match &*state.direction() {
+        Direction::Reverse(drained) => {
+            drained.cancel();
+            true
+        }
+        _ => false,
+    };
+    if is_offer && handle.has_changed().is_ok() {
+        // The offer has ended, but calls of this side still use the connection.
+        state.calls.close();
+        streams.abort_all();
+        loop {
+            select! {
+                changed = handle.changed() => if changed.is_err() { break },
+                stream = state.link.accept_bi() => match stream {
+                    Ok((send, recv)) => _ = streams.spawn(serve_stream(Arc::clone(state), send, recv)),
+                    Err(_) => break,
+                },
+                Some(_) = streams.join_next() => {}
             }
         }
     }
+    state.link.close(code, reason);
 }
+
+/// Time in which a subscriber must answer after its stream was cut.
+const STRAGGLER_TIME: Duration = Duration::from_millis(500);
 
 /// Waits for the calls of this side to the client, which drains too.
 async fn own_calls_end<L: Link, D: Dispatch>(state: &State<L, D>, until: Instant) {
@@ -129,7 +161,7 @@ async fn stray_stream<L: Link, D: Dispatch>(state: &State<L, D>) -> Result<L::Re
     // The lock is held during the poll, so no call can have been made before it.
     poll_fn(|cx| match *state.direction() {
         Direction::Unknown(_) | Direction::Forward => stream.as_mut().poll(cx),
-        Direction::Both(_) | Direction::Reverse => Poll::Pending,
+        Direction::Both(..) | Direction::Reverse(_) => Poll::Pending,
     })
     .await
 }
@@ -145,10 +177,8 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
     let peer = state.link.peer();
     let silent = select! {
         silent = silent => silent,
-        () = displaced(&state) => {
+        reason = displaced(&state) => {
             tracing::debug!(%peer, "a new connection displaces a silent one");
-            let reason = "the client was silent when a new connection of its key needed the place \
-                          (`AcceptConfig::max_connections_per_peer`)";
             return state.link.close(CloseCode::Unresponsive, reason);
         }
     };
@@ -161,23 +191,53 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
     state.link.close(CloseCode::Unresponsive, &reason);
 }
 
-/// Resolves when a new connection of the same peer needs a place, and this client does not answer.
-async fn displaced<L: Link, D: Dispatch>(state: &State<L, D>) {
-    let peer = &state.calls.peer_calls;
-    loop {
-        peer.on_crowded.notified().await;
-        let received = state.link.packets().received;
-        let is_silent = || state.link.packets().received == received;
-        probe(state);
-        if Box::pin(state.link.is_gone()).await && is_silent() {
-            return;
+/// Resolves when a new connection of the same peer needs a place or offers services, and this client
+/// does not answer.
+async fn displaced<L: Link, D: Dispatch>(state: &State<L, D>) -> &'static str {
+    let Some(peer) = state.calls.peer_calls.accounts() else {
+        return std::future::pending().await;
+    };
+    let crowded = async {
+        loop {
+            peer.on_crowded.notified().await;
+            let received = state.link.packets().received;
+            if Box::pin(state.link.is_gone()).await && state.link.packets().received == received {
+                break;
+            }
+            // The client may only be paused, so it keeps its place if another one has become free.
+            if !answers(state, DISPLACE_AFTER).await && peer.is_crowded() {
+                break;
+            }
         }
-        sleep(DISPLACE_AFTER).await;
-        // The client may only be paused, so it keeps its place if another one has become free.
-        if is_silent() && peer.is_crowded() {
-            return;
+    };
+    // An agent keeps its connection through an outage. If it dials again, it has probably restarted, and
+    // the streams to it would wait for the old process.
+    let replaced = async {
+        loop {
+            peer.on_offer.notified().await;
+            if matches!(&*state.direction(), Direction::Both(session, _) if session.is_superseded())
+            {
+                // Packets of the old process may still be on their way.
+                sleep(DISPLACE_AFTER).await;
+                if !answers(state, DISPLACE_AFTER * 3).await {
+                    break;
+                }
+            }
         }
+    };
+    select! {
+        () = crowded => "the client was silent when a new connection of its key needed the place \
+                         (`AcceptConfig::max_connections_per_peer`)",
+        () = replaced => "the client was silent when its key connected again",
     }
+}
+
+/// Returns whether a packet of the client arrives within this time.
+async fn answers<L: Link, D: Dispatch>(state: &State<L, D>, time: Duration) -> bool {
+    let received = state.link.packets().received;
+    probe(state);
+    sleep(time).await;
+    state.link.packets().received != received
 }
 
 /// Time in which a client must answer to keep its place. It is longer than the interval of

@@ -5,9 +5,13 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use super::calls::{CallCount, Calls, Limits, Place};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::calls::{CallCount, Calls, Limits};
 use crate::{
-    call::{Body, Codec, Executions, Extensions, Method, Request, Wait},
+    admission::Rank,
+    call::{Body, Codec, Method, Request},
     dispatch::Dispatch,
     link::{
         budget::Budget,
@@ -18,6 +22,7 @@ use crate::{
         services::Services,
     },
     method::Priority,
+    peers::Session,
     status::{OneLine, Status},
     wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
 };
@@ -34,9 +39,9 @@ pub(crate) enum Direction {
     /// Only the peer calls.
     Forward,
     /// The peer has dialled, and takes calls too. The function returns whether such calls are in flight.
-    Both(Box<dyn Fn() -> bool + Send>),
-    /// This side has dialled. Its client watches the peer.
-    Reverse,
+    Both(Session, Box<dyn Fn() -> bool + Send>),
+    /// This side has dialled. Its client watches the peer. The token announces the end of the drain.
+    Reverse(CancellationToken),
 }
 
 /// State of one connection.
@@ -54,6 +59,8 @@ pub(super) struct State<L: Link, D> {
     is_draining: AtomicBool,
     /// Whether a lane ended before the client had acknowledged all responses.
     has_lost_responses: AtomicBool,
+    /// Notified when a subscriber has not taken the end of its stream in time.
+    pub(super) on_cut: Notify,
 }
 
 impl<L: Link, D: Dispatch> State<L, D> {
@@ -65,7 +72,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
         peer_calls: Arc<CallCount>,
     ) -> Self {
         Self {
-            budget: Budget::of_server(peer_calls.accounts().cloned(), {
+            budget: Budget::of_server(peer_calls.accounts(), {
                 let link = link.clone();
                 move |streams| link.make_room(streams.min(MAX_UNREAD_STREAMS))
             }),
@@ -79,6 +86,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             lanes: Mutex::default(),
             is_draining: AtomicBool::new(false),
             has_lost_responses: AtomicBool::new(false),
+            on_cut: Notify::new(),
         }
     }
 
@@ -90,18 +98,24 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     /// Returns whether this side has calls in flight to the client.
     pub(super) fn is_calling(&self) -> bool {
-        matches!(&*self.direction(), Direction::Both(is_busy) if is_busy())
+        matches!(&*self.direction(), Direction::Both(_, is_busy) if is_busy())
     }
 
     /// Handles the first frame of a stream. The lock keeps other streams from starting a handler
     /// before the first of these frames has taken effect.
     pub(super) fn on_first_frame(&self, hello: Option<Hello>) {
         let offer = hello.filter(|hello| hello.max_calls > 0);
+        let is_withdrawn = offer.as_ref().is_some_and(|it| it.draining);
         let mut direction = self.direction();
         *direction = match std::mem::replace(&mut *direction, Direction::Forward) {
             Direction::Unknown(begin) => begin(offer),
             known => known,
         };
+        if let Direction::Both(session, _) = &*direction
+            && is_withdrawn
+        {
+            session.withdraw();
+        }
     }
 
     /// Creates the request of a Request frame for its [`method`](Self::method) and its [`deadline`].
@@ -114,21 +128,11 @@ impl<L: Link, D: Dispatch> State<L, D> {
     ) -> Request {
         let known = method.descriptor();
         let mut request = Request {
-            method,
-            codec,
             metadata: head.metadata,
             deadline,
-            priority: head.priority,
             peer: self.link.peer(),
-            body,
-            recall: None,
-            has_own_deadline: false,
-            is_nested: false,
-            wait: Wait::No,
             sizes: self.sizes,
-            compression: None,
-            extensions: Extensions::new(),
-            executions: Executions::UNWATCHED,
+            ..Request::of(method, codec, head.priority, body)
         };
         if let Some(known) = known {
             request.resolve_to(known);
@@ -167,6 +171,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
         Hello {
             version: u32::from(wire::VERSION),
             max_calls: self.limits.max_calls,
+            draining: self.is_draining(),
             ..Hello::default()
         }
     }
@@ -186,7 +191,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     ///
     /// # Errors
     /// Returns the reason why the call is refused.
-    pub(super) fn admit(&self, calls: usize, head: &RequestHead<'_>) -> Result<Place, Status> {
+    pub(super) fn admit(&self, calls: usize, head: &RequestHead<'_>) -> Result<Rank, Status> {
         if self.is_draining() {
             let status = Status::unavailable("the server is shutting down and takes no new calls");
             return Err(status.with_not_accepted());
@@ -210,7 +215,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     pub(super) fn begin(
         self: &Arc<Self>,
         id: RequestId,
-        place: Place,
+        place: Rank,
     ) -> Result<ActiveCall<L, D>, WireError> {
         let serial = self.calls.begin(id, place)?;
         Ok(ActiveCall {
@@ -245,10 +250,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     /// Refuses new calls and announces the shutdown to the client on all lanes.
     pub(super) fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::Release);
-        let hello = Hello {
-            draining: true,
-            ..self.hello_without_services()
-        };
+        let hello = self.hello_without_services();
         for outbox in self.lanes() {
             outbox.put(Wake::Now, |out| put_pong(out, HELLO_ID, Some(&hello)));
             outbox.wake();
@@ -304,7 +306,7 @@ pub(super) struct ActiveCall<L: Link, D: Dispatch> {
     state: Arc<State<L, D>>,
     id: RequestId,
     serial: u64,
-    place: Place,
+    place: Rank,
 }
 
 impl<L: Link, D: Dispatch> ActiveCall<L, D> {

@@ -1,12 +1,13 @@
 //! Serves a call on its own stream, and writes responses to streams.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 
 use super::state::{State, deadline};
 use crate::{
-    call::{Body, Response},
+    call::{Body, Response, Subscribed},
     dispatch::Dispatch,
     link::{
         io::{Link, SendHalf, StreamCode},
@@ -56,7 +57,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     tokio::pin!(stopped);
     let mut writer = CallWriter::new(send, header.id, codec, state.budget.clone());
     writer.sizes = state.sizes;
-    let _active = match active {
+    let active = match active {
         Ok(active) => active,
         Err(status) => {
             reader.stop(StreamCode::Done);
@@ -77,26 +78,51 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let single = request.method.descriptor().is_some_and(takes_one);
     request.body = Body::stream(RecvBody::new(reader, Side::Server, codec, single, ()));
     let deadline = request.deadline;
+    let subscribed = request
+        .method
+        .descriptor()
+        .filter(|it| it.shape.server_streams())
+        .map(|_| Subscribed::default());
+    subscribed
+        .iter()
+        .for_each(|it| request.set_extension(it.clone()));
     let call = HandlerFuture::new(&state.dispatch, request);
     if header.oneway {
         // The client stops reading immediately. For a one-way call this is no cancellation.
         let _ = call.await;
         return writer.finish();
     }
+    let mut late = pin!(sleep_past(deadline));
+    let result = select! {
+        result = call => result,
+        // The client cancelled the call. This drops the handler.
+        () = &mut stopped => return,
+        () = &mut late => return,
+    };
     let response = async {
-        match call.await {
+        match result {
             Ok(response) => write_response(&mut writer, response).await,
             Err(status) => write_status(&mut writer, &status).await,
         }
     };
+    let sent = async {
+        select! {
+            is_written = response => if is_written {
+                stopped.await;
+            },
+            () = &mut stopped => {}
+            // If the client does not read, the stream of the response is never polled and cannot end at its own deadline.
+            () = late => {}
+        }
+    };
     select! {
-        is_written = response => if is_written {
-            stopped.await;
-        },
-        // The client cancelled the call. This drops the handler and its response.
-        () = &mut stopped => {}
-        // If the client does not read, the stream of the response is never polled and cannot end at its own deadline.
-        () = sleep_past(deadline) => {}
+        () = sent => {}
+        Some(()) = OptionFuture::from(subscribed.as_ref().map(Subscribed::overdue)) => {
+            drop(active);
+            // The client may not even have the head of the response.
+            state.on_lost_responses();
+            state.on_cut.notify_one();
+        }
     }
 }
 

@@ -14,13 +14,13 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::size_limits::SizeLimits;
 use crate::{
+    admission::{Charge, Exceeded},
     dispatch::BoxFuture,
     link::{
         budget::{Budget, OpenStream, inbound_exceeded},
         io::{Broken, RecvHalf, StreamCode},
         limits::UNCOUNTED_BYTES,
     },
-    quota::{Charge, Exceeded},
     status::Status,
     wire::{FrameType, Header, WireError, append_part, limits::HEADER_BYTES},
 };

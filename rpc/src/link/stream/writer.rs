@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::requeue::Requeue;
-use crate::{call::check_size, size_limits::SizeLimits};
 use crate::{
+    admission::Exceeded,
     call::{Batch, Body, Codec},
     link::{
         budget::{Budget, SHORT_TURN_BYTES, unread_exceeded},
@@ -16,10 +16,10 @@ use crate::{
     },
     metadata::Metadata,
     method::Priority,
-    quota::Exceeded,
     status::Status,
     wire::{self, FrameType, Header, RequestId, ResponseHead, StatusHead, limits},
 };
+use crate::{call::check_size, size_limits::SizeLimits};
 
 /// Minimum size of messages that are passed to the stream by reference. Smaller messages are copied into a batch.
 const BY_REFERENCE_BYTES: usize = 4 * 1024;

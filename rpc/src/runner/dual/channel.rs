@@ -8,7 +8,8 @@ use super::{config::DualConfig, counts::DualStats, failover::Failover, state::Ch
 use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Delivery, Request, Response, send},
-    connectivity,
+    connection,
+    connection::Destination,
     dispatch::{BoxFuture, Channel, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
     runner::{Carry, Migration, MigrationStrategy, Prefer},
@@ -44,6 +45,7 @@ pub struct DualChannel<I: Dispatch = Channel, G: Dispatch = Channel> {
     shared: Arc<ChannelState<I, G>>,
     _monitor: Arc<MonitorGuard<I, G>>,
     restart_time: Duration,
+    destination: Option<Destination>,
 }
 
 /// Stops the monitor task when the last clone of the channel is dropped. The sides are dropped with it.
@@ -69,12 +71,19 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
 
     /// Creates a channel that takes the preference for each service from `migration`, at the time of each call.
     pub fn with_config(iroh: I, grpc: G, config: DualConfig, migration: Migration) -> Self {
+        let destination = iroh.destination().zip(grpc.destination()).map(|sides| {
+            let both = Destination::default();
+            both.follow(&sides.0);
+            both.follow(&sides.1);
+            both
+        });
         let shared = ChannelState::new(iroh, grpc, config, migration);
         let monitor = Arc::new(MonitorGuard(Arc::clone(&shared)));
         Self {
             shared,
             _monitor: monitor,
             restart_time: Duration::ZERO,
+            destination,
         }
     }
 
@@ -143,7 +152,11 @@ impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
         self.iroh().size_limits().max(self.grpc().size_limits())
     }
 
-    fn channel_state(&self) -> connectivity::ChannelState {
+    fn destination(&self) -> Option<Destination> {
+        self.destination.clone()
+    }
+
+    fn channel_state(&self) -> connection::ChannelState {
         self.iroh().channel_state().min(self.grpc().channel_state())
     }
 
@@ -175,6 +188,7 @@ impl<I: Dispatch, G: Dispatch> Clone for DualChannel<I, G> {
             shared: Arc::clone(&self.shared),
             _monitor: Arc::clone(&self._monitor),
             restart_time: self.restart_time,
+            destination: self.destination.clone(),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! [`Failover`]: sends a call over one side, and continues it over the other side.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{mem, time::Duration};
 
 use futures_util::future::OptionFuture;
 
 use super::state::{ChannelState, Route};
 use crate::{
-    call::{Kept, Method, Policy, Recall, Response},
+    call::{Kept, Method, Policy, Response},
     code::Code,
     dispatch::Dispatch,
     platform::Instant,
@@ -133,7 +133,7 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         }
         let (side, is_first) = (self.route.first, self.attempts == 1);
         if is_first {
-            request.recall = Some(Arc::clone(&state.recall[side.index()]));
+            (request.unsent, request.is_retried) = (state.recall[side.index()].calls(), true);
         }
         let may_leave = is_first && self.method.descriptor().is_some_and(|it| it.idempotent);
         // Created before the call is sent, so that no notification is missed.
@@ -148,7 +148,9 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
                 return Err(Status::unavailable("it no longer answers"));
             }
         };
-        self.was_recalled |= is_first && result.as_ref().is_err_and(Recall::has_caused);
+        self.was_recalled |= is_first
+            && result.as_ref().is_err_and(|it| !it.was_accepted())
+            && state.recall[side.index()].is_wanted();
         if is_sign_of_life(&result) {
             waiting.answered();
         }

@@ -41,3 +41,4 @@ pub use crate::call::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
 pub use channel::DualChannel;
 pub use config::DualConfig;
 pub use counts::{DualStats, SideStats, Standing};
+pub(crate) use probe::is_serving;

@@ -7,6 +7,7 @@ use crate::{
     code::Code,
     dispatch::Dispatch,
     iroh_service, message,
+    metadata::HEALTH_PROBE,
     platform::Instant,
     runner::gate::carried_by,
     status::{Result, Status},
@@ -62,3 +63,27 @@ pub(super) async fn check_health(
         },
     })
 }
+
+/// Returns whether a member of a group is serving, or `None` if it does not tell this client.
+pub(crate) async fn is_serving(member: impl Dispatch + Clone) -> Option<bool> {
+    let options = CallOptions::new()
+        .deadline(MEMBER_TIMEOUT)
+        .metadata(HEALTH_PROBE, "1");
+    match HealthClient::new(member)
+        .with(options)
+        .check(HealthCheckRequest {})
+        .await
+    {
+        Ok(answer) => Some(answer.status != NOT_SERVING),
+        Err(status)
+            if status.code() == Code::ResourceExhausted || carried_by(&status).is_some() =>
+        {
+            Some(true)
+        }
+        Err(status) => {
+            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded).then_some(false)
+        }
+    }
+}
+
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -8,19 +8,24 @@ use tokio::sync::OnceCell;
 #[cfg(feature = "iroh")]
 use super::settings::Dialler;
 use super::settings::{Address, Settings};
-#[cfg(feature = "grpc")]
-use crate::transport::grpc::{GrpcConnection, GrpcConnector};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{IrohConnection, IrohConnector, IrohPeer};
 use crate::{
     call::{Codec, Request, Response},
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Channel, Connect, Dispatch},
     method::ServiceDescriptor,
+    runner::is_serving,
     status::{Result, Status},
 };
 #[cfg(all(feature = "iroh", feature = "testing"))]
 use crate::{link::Connection, transport::iroh::SimulatedLink};
+#[cfg(feature = "grpc")]
+use crate::{
+    peers::ServerId,
+    transport::grpc::{GrpcConnection, GrpcConnector},
+};
 
 /// Connector of a group.
 pub(super) struct Members {
@@ -74,7 +79,20 @@ impl Connect for Arc<Members> {
             #[cfg(feature = "grpc")]
             Address::Grpc(peer) => {
                 let connector = self.settings.grpc_connector(peer)?;
-                connector.connect(peer).await.map(Member::Grpc)
+                let connection = connector.connect(peer).await?;
+                // Other servers do not name themselves. Their address identifies them, unless a proxy may
+                // choose the server by its name.
+                let is_address =
+                    peer.host() == "localhost" || peer.host().parse::<std::net::IpAddr>().is_ok();
+                let address = connection
+                    .remote_addr()
+                    .filter(|_| is_address && matches!(peer.proxy(), Ok(None)));
+                let identity = address.map(|address| {
+                    let identity = ServerId::default();
+                    identity.set(address);
+                    identity
+                });
+                Ok(Member::Grpc(connection, identity))
             }
             Address::Group => Err(Status::internal("only the members of a group are dialled")),
         }
@@ -85,7 +103,7 @@ impl Connect for Arc<Members> {
             #[cfg(feature = "iroh")]
             Member::Iroh(connection) => IrohConnector::closed(connection).await,
             #[cfg(feature = "grpc")]
-            Member::Grpc(connection) => GrpcConnector::closed(connection).await,
+            Member::Grpc(connection, _) => GrpcConnector::closed(connection).await,
             #[cfg(all(feature = "iroh", feature = "testing"))]
             Member::Simulated(connection) => connection.unfit().await,
             Member::Memory(channel) => {
@@ -106,11 +124,15 @@ impl Connect for Arc<Members> {
             #[cfg(feature = "iroh")]
             Member::Iroh(connection) => IrohConnector::max_calls(connection),
             #[cfg(feature = "grpc")]
-            Member::Grpc(connection) => GrpcConnector::max_calls(connection),
+            Member::Grpc(connection, _) => GrpcConnector::max_calls(connection),
             #[cfg(all(feature = "iroh", feature = "testing"))]
             Member::Simulated(connection) => connection.max_calls(),
             Member::Memory(_) => usize::MAX,
         }
+    }
+
+    fn is_serving(member: &Member) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(is_serving(member.clone()))
     }
 
     fn stays_connected(&self) -> bool {
@@ -143,7 +165,7 @@ pub(super) enum Member {
     #[cfg(all(feature = "iroh", feature = "testing"))]
     Simulated(Connection<SimulatedLink>),
     #[cfg(feature = "grpc")]
-    Grpc(GrpcConnection),
+    Grpc(GrpcConnection, Option<ServerId>),
     /// The member is the server that makes the calls.
     #[cfg_attr(
         not(feature = "iroh"),
@@ -158,7 +180,7 @@ macro_rules! forward {
             #[cfg(feature = "iroh")]
             Self::Iroh(it) => it.$($call)*,
             #[cfg(feature = "grpc")]
-            Self::Grpc(it) => it.$($call)*,
+            Self::Grpc(it, _) => it.$($call)*,
             #[cfg(all(feature = "iroh", feature = "testing"))]
             Self::Simulated(it) => it.$($call)*,
             Self::Memory(it) => it.$($call)*,
@@ -168,6 +190,12 @@ macro_rules! forward {
 
 impl Dispatch for Member {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        #[cfg(feature = "grpc")]
+        if let Self::Grpc(connection, identity) = self {
+            return ServerId::answer(identity.as_ref(), request, |it| {
+                connection.dispatch_boxed(it)
+            });
+        }
         forward!(self.dispatch_boxed(request))
     }
 
@@ -177,6 +205,10 @@ impl Dispatch for Member {
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         forward!(self.close_channel())
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        forward!(self.destination())
     }
 
     fn channel_state(&self) -> ChannelState {

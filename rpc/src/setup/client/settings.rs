@@ -284,7 +284,8 @@ impl Settings {
                 Dialler::Iroh(IrohConnector::with_handle(endpoint).network(network))
             }
         };
-        let offer = self.offers.first().cloned();
+        let mut offer = self.offers.first().cloned();
+        offer.iter_mut().for_each(|it| it.sizes = self.sizes);
         Ok(match dialler {
             Dialler::Iroh(connector) => {
                 let connector = self

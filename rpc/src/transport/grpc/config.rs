@@ -39,9 +39,6 @@ pub(super) const MAX_CALLS_OF_ONE_CERTIFICATE: usize = 16_384;
 /// first calls.
 pub(super) const UNKNOWN_PEER_TIME: Duration = Duration::from_secs(2);
 
-/// Maximum number of connections of clients that may not call any method. They do not count against [`GrpcConfig::max_connections`].
-pub(super) const MAX_UNKNOWN_CONNECTIONS: usize = 256;
-
 /// Minimum number of connections in each reserve, for operators and for nodes.
 pub(super) const MIN_RESERVED_CONNECTIONS: usize = 32;
 

@@ -58,7 +58,6 @@
 //!
 //! [`GrpcServer`] has none of these limits, because it uses HTTP/2 directly.
 
-mod admission;
 mod client;
 mod config;
 mod http2;

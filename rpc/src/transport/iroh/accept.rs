@@ -1,20 +1,14 @@
 //! The server side: accepts connections within limits, and serves a [`Router`] on them. The server can use an endpoint of its own, or be
 //! one of several protocols behind [`iroh::protocol::Router`].
 
-use std::{
-    collections::{HashMap, VecDeque, hash_map::Entry},
-    fmt,
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, fmt, pin::pin, sync::Arc, time::Duration};
 
 use iroh::{
     Endpoint,
     endpoint::{Connection, Incoming, ServerConfig},
     protocol::{AcceptError, DynProtocolHandler, ProtocolHandler},
 };
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -25,12 +19,15 @@ use super::{
     network::NetworkConfig,
     peer::IrohPeer,
     quic::Quic,
-    quotas::{Quotas, Share},
+    quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES, MIN_RESERVE, MIN_RESERVE_BYTES},
 };
 use crate::{
+    admission::{
+        Accounts, Admission, ClientGroup, Full, PendingConnections, Permit, Quota, Quotas,
+    },
     call::{GRACE, Peer, Shutdown, Standing},
-    link::{self, CloseCode, Limits, Peaks, Services},
-    platform::{Instant, JoinSet, sleep, spawn, timeout, timeout_at},
+    link::{self, CallCount, CloseCode, Limits, Peaks, Services},
+    platform::{Instant, JoinSet, after, sleep, spawn, timeout},
     server::Router,
     status::OneLine,
 };
@@ -84,28 +81,10 @@ struct Inner {
     config: AcceptConfig,
     max_silence: Option<Duration>,
     network: Option<NetworkConfig>,
-    quotas: Quotas,
-    /// Limits the number of connections that wait for another connection to end.
-    waiting: Semaphore,
-    /// Limits the connections of unknown peers.
-    unknown: Semaphore,
-    /// Limits the connections of unknown peers to other protocols.
-    unknown_to_others: Semaphore,
-    /// Peers with a place, and their shares in the limits.
-    shares: Mutex<HashMap<Client, Share>>,
-    /// Notifies waiting connections that a place was returned.
-    place_returned: Notify,
+    admission: Admission,
+    /// Connections that wait for a place.
+    waiting: Arc<PendingConnections>,
     peaks: Arc<Peaks>,
-    drain: watch::Sender<Option<Instant>>,
-    /// Number of open connections that carry calls.
-    open: watch::Sender<usize>,
-}
-
-/// Peer with connections that carry calls, or with connections of another protocol.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Client {
-    peer: Peer,
-    is_of_other_protocol: bool,
 }
 
 /// ALPN and handler of another protocol on the same endpoint.
@@ -121,24 +100,23 @@ impl IrohServer {
     /// Creates a server with the given limits.
     #[must_use]
     pub fn with_config(router: Router, config: AcceptConfig) -> Self {
-        let drain = watch::Sender::new(None);
+        let admission = Admission::new(Quotas {
+            connections: Quota::new(config.max_connections, MIN_RESERVE),
+            calls: Quota::new(MAX_CALLS, MIN_RESERVE),
+            inbound_bytes: Quota::new(MAX_INBOUND_BYTES, MIN_RESERVE_BYTES),
+            unread_bytes: Quota::new(MAX_UNREAD_BYTES, MIN_RESERVE_BYTES),
+        });
         let services = Services::new(router.services());
         Self(Arc::new(Inner {
-            router: Arc::new(router.with_shutdown(Shutdown(drain.subscribe()))),
+            router: Arc::new(router.with_shutdown(admission.shutdown())),
             services,
-            quotas: Quotas::new(config.max_connections),
-            waiting: Semaphore::new(config.max_handshakes.min(Semaphore::MAX_PERMITS)),
-            unknown: Semaphore::new(MAX_UNKNOWN_CONNECTIONS),
-            unknown_to_others: Semaphore::new(MAX_UNKNOWN_CONNECTIONS),
+            admission,
+            waiting: PendingConnections::new(config.max_handshakes),
             config,
             max_silence: None,
             network: None,
             others: Vec::new(),
-            shares: Mutex::default(),
-            place_returned: Notify::new(),
             peaks: Arc::default(),
-            drain,
-            open: watch::Sender::new(0),
         }))
     }
 
@@ -177,42 +155,42 @@ impl IrohServer {
     }
 
     /// Sets the maximum number of calls in flight over all connections. Further calls are answered with `RESOURCE_EXHAUSTED`. The default
-    /// is [`MAX_CALLS`](super::MAX_CALLS).
+    /// is [`MAX_CALLS`].
     ///
     /// # Panics
     /// Panics if the server was cloned.
     #[must_use]
     pub fn max_calls(mut self, max: usize) -> Self {
-        self.quotas().set_calls(max);
+        self.quotas().calls = Quota::new(max, MIN_RESERVE);
         self
     }
 
     /// Sets the maximum number of bytes of large messages that have not arrived completely, over all connections. Calls that exceed it end
-    /// with `RESOURCE_EXHAUSTED`. The default is [`MAX_INBOUND_BYTES`](super::MAX_INBOUND_BYTES).
+    /// with `RESOURCE_EXHAUSTED`. The default is [`MAX_INBOUND_BYTES`].
     ///
     /// # Panics
     /// Panics if the server was cloned.
     #[must_use]
     pub fn max_inbound_bytes(mut self, max: usize) -> Self {
-        self.quotas().set_inbound_bytes(max);
+        self.quotas().inbound_bytes = Quota::new(max, MIN_RESERVE_BYTES);
         self
     }
 
     /// Sets the maximum number of bytes of responses that their clients do not read, over all connections. A response counts if its client
     /// has read nothing for one second. Responses that exceed the limit are cancelled. The default is
-    /// [`MAX_UNREAD_BYTES`](super::MAX_UNREAD_BYTES).
+    /// [`MAX_UNREAD_BYTES`].
     ///
     /// # Panics
     /// Panics if the server was cloned.
     #[must_use]
     pub fn max_unread_bytes(mut self, max: usize) -> Self {
-        self.quotas().set_unread_bytes(max);
+        self.quotas().unread_bytes = Quota::new(max, MIN_RESERVE_BYTES);
         self
     }
 
     fn quotas(&mut self) -> &mut Quotas {
         let inner = Arc::get_mut(&mut self.0).expect("the server was not cloned");
-        &mut inner.quotas
+        &mut inner.admission.quotas
     }
 
     /// Adds another protocol that [`spawn`](Self::spawn) serves on the same endpoint, such as the protocol for blobs. The limits of this
@@ -278,7 +256,7 @@ impl IrohServer {
     /// Returns the number of open connections.
     #[must_use]
     pub fn connections(&self) -> usize {
-        *self.0.open.borrow()
+        self.0.admission.connections()
     }
 
     /// Returns the maximum number of bytes that were queued at the same time in one connection. These are bytes that wait to be written,
@@ -293,85 +271,55 @@ impl IrohServer {
     /// # Cancel safety
     /// The shutdown continues if the future is dropped.
     pub async fn drain(&self, grace: Duration) {
-        self.0.drain.send_if_modified(|until| {
-            let first = until.is_none();
-            // A grace period that exceeds the range of the clock is replaced with thirty years.
-            let now = Instant::now();
-            until.get_or_insert_with(|| now.checked_add(grace).unwrap_or(now + MAX_GRACE));
-            first
-        });
-        // Each connection enforces the deadline itself.
-        let _ = self.0.open.subscribe().wait_for(|open| *open == 0).await;
+        self.0.admission.drain(after(Instant::now(), grace));
+        self.0.admission.all_closed().await;
     }
 
     pub(crate) fn shutdown_signal(&self) -> Shutdown {
-        Shutdown(self.0.drain.subscribe())
+        self.0.admission.shutdown()
     }
 
     fn is_draining(&self) -> bool {
-        self.0.drain.borrow().is_some()
+        self.0.admission.is_draining()
     }
 
     /// Serves a connection until it ends.
     pub(super) async fn serve(&self, connection: impl Quic) {
         let key = connection.peer();
-        let standing = self.0.router.standing(&key);
-        if standing == Some(Standing::Unknown) {
-            return Box::pin(self.serve_unknown(connection)).await;
-        }
-        let client = Client {
-            peer: key.clone(),
-            is_of_other_protocol: false,
-        };
-        let place = match self.place(client, standing, &connection).await {
-            Ok(place) => place,
-            Err((code, reason)) => return refuse(&connection, code, &reason),
+        let Some((_place, accounts)) =
+            Box::pin(self.place(ClientGroup::of(&key), &connection)).await
+        else {
+            return;
         };
         tracing::debug!(peer = %key, "a connection was opened");
+        let (_open, served) = (self.0.admission.open(), self.served(&accounts));
+        let link = connection
+            .clone()
+            .serving(served.limits.max_calls, self.0.max_silence);
         // The calls are dropped after the connection is closed, so that their streams are not reset before.
-        let mut served = pin!(self.serve_calls(&connection, &place.share));
+        let mut served = pin!(served.accepted(link, self.shutdown_signal().0));
         select! {
             () = &mut served => {}
-            () = self.became_unknown(&key, standing, &place.share) => dismiss(&connection),
+            () = self.unwelcome(&key, &accounts) => dismiss(&connection),
         }
         tracing::debug!(peer = %key, "a connection ended");
     }
 
-    /// Serves the connection of a peer that may not call any method. Its calls are denied by the layers of the router, and the connection
-    /// is closed after [`UNKNOWN_PEER_TIME`].
-    async fn serve_unknown(&self, connection: impl Quic) {
-        let Ok(_place) = self.0.unknown.try_acquire() else {
-            return dismiss(&connection);
-        };
-        let share = self.0.quotas.share(Some(Standing::Unknown), usize::MAX);
-        let mut served = pin!(self.serve_calls(&connection, &share));
-        if timeout(UNKNOWN_PEER_TIME, &mut served).await.is_err() {
-            dismiss(&connection);
-        }
-    }
-
-    async fn serve_calls(&self, connection: &impl Quic, share: &Share) {
-        let _open = OpenConnection::new(&self.0.open);
-        let served = self.served(share);
-        let link = connection
-            .clone()
-            .serving(served.limits.max_calls, self.0.max_silence);
-        served.accepted(link, self.0.drain.subscribe()).await;
-    }
-
     /// Returns the services and limits for a server that this side has dialled.
     pub(super) fn offered_to(&self, key: &Peer) -> Served {
-        let Inner {
-            router,
-            quotas,
-            config,
-            ..
-        } = &*self.0;
-        self.served(&quotas.share(router.standing(key), config.max_calls_per_peer))
+        self.served(&self.accounts(ClientGroup::of(key), key))
     }
 
-    fn served(&self, share: &Share) -> Served {
-        let (standing, mut limits) = (share.connections.standing(), self.0.config.connection);
+    fn accounts(&self, group: ClientGroup, key: &Peer) -> Arc<Accounts> {
+        self.0.admission.accounts(
+            group,
+            self.0.router.standing(key),
+            self.0.config.max_calls_per_peer,
+        )
+    }
+
+    fn served(&self, accounts: &Arc<Accounts>) -> Served {
+        let (standing, mut limits) = (accounts.standing, self.0.config.connection);
         if standing == Some(Standing::Unknown) {
             limits.max_calls = UNKNOWN_PEER_CALLS;
         }
@@ -384,7 +332,7 @@ impl IrohServer {
                 _ => self.0.services.clone(),
             },
             limits,
-            calls: Arc::clone(&share.calls),
+            calls: Arc::new(CallCount::of(accounts)),
             peaks: Arc::clone(&self.0.peaks),
         }
     }
@@ -393,16 +341,18 @@ impl IrohServer {
         &self.0.router
     }
 
-    /// Resolves when the peer is not known any more and has no calls in flight. Never resolves on a server that does not distinguish
-    /// callers.
-    async fn became_unknown(&self, key: &Peer, standing: Option<Standing>, share: &Share) {
-        if standing.is_none() {
-            return std::future::pending().await;
+    /// Resolves when an unknown peer has had time to learn why its calls are denied, or when a peer is
+    /// not known any more and has no calls in flight.
+    async fn unwelcome(&self, key: &Peer, accounts: &Accounts) {
+        match accounts.standing {
+            None => return std::future::pending().await,
+            Some(Standing::Unknown) => return sleep(UNKNOWN_PEER_TIME).await,
+            Some(_) => {}
         }
         loop {
             sleep(STANDING_INTERVAL).await;
             let standing = self.0.router.standing(key);
-            if standing == Some(Standing::Unknown) && share.calls.is_idle() {
+            if standing == Some(Standing::Unknown) && accounts.in_flight() == 0 {
                 return;
             }
         }
@@ -415,115 +365,64 @@ impl IrohServer {
             IrohLink::accepted(other.clone()),
         );
         // The other protocol decides who may use it. Peers that are unknown to this server have places of their own.
-        let standing = self.0.router.standing(&key);
-        let (_unknown, _place);
-        if standing == Some(Standing::Unknown) {
-            _unknown = match self.0.unknown_to_others.try_acquire() {
-                Ok(place) => place,
-                Err(_) => return dismiss(&connection),
-            };
-        } else {
-            let client = Client {
-                peer: key.clone(),
-                is_of_other_protocol: true,
-            };
-            _place = match self.place(client, standing, &connection).await {
-                Ok(place) => place,
-                Err((code, reason)) => return refuse(&connection, code, &reason),
-            };
-        }
+        let Some(_place) = self
+            .place(ClientGroup::OtherProtocol(Some(key.clone())), &connection)
+            .await
+        else {
+            return;
+        };
         if let Err(error) = self.0.others[at].1.accept(other).await {
             tracing::debug!(peer = %key, error = %OneLine(&error), "a connection of another protocol ended");
         }
     }
 
-    /// Reserves a place for a connection within the limits. If there is none, the connection waits for some time, because the end of
-    /// another connection may not have been detected yet. The number of waiting connections is limited.
+    /// Takes a place for a connection, or closes the connection with the reason.
     async fn place(
         &self,
-        client: Client,
-        standing: Option<Standing>,
+        group: ClientGroup,
         connection: &impl Quic,
-    ) -> Result<Place, (CloseCode, String)> {
-        let mut drain = self.0.drain.subscribe();
-        let mut waits = None;
-        let until = Instant::now() + PLACE_TIMEOUT;
-        loop {
-            if self.is_draining() {
-                let reason = "the server is shutting down".to_owned();
-                return Err((CloseCode::Drained, reason));
+    ) -> Option<(Permit, Arc<Accounts>)> {
+        let (peer, all) = (connection.peer(), self.0.config.max_connections);
+        let max = match group {
+            ClientGroup::OtherProtocol(_) => usize::MAX,
+            _ => self.0.config.max_connections_per_peer,
+        };
+        let accounts = self.accounts(group.clone(), &peer);
+        let evicted = async {
+            let (waiting, evicted) = self.0.waiting.add(group.clone());
+            waiting.mark_active();
+            evicted.await
+        };
+        let full = tokio::select! {
+            biased;
+            () = self.shutdown_signal().begun() => None,
+            place = self.0.admission.place(group.clone(), &accounts, max, PLACE_TIMEOUT) => match place {
+                Ok(place) => return Some((place, accounts)),
+                Err(full) => Some(full),
+            },
+            _ = connection.closed() => return None,
+            _ = evicted => Some(Full::Server),
+        };
+        let reason = match full {
+            None => "the server is shutting down".to_owned(),
+            Some(Full::Unknown) => {
+                dismiss(connection);
+                return None;
             }
-            let mut returned = pin!(self.0.place_returned.notified());
-            // Registered before the attempt, so that no returned place is missed.
-            returned.as_mut().enable();
-            let reason = match self.admit(client.clone(), standing) {
-                Ok(place) => return Ok(place),
-                Err(reason) => reason,
-            };
-            if waits.is_none() {
-                waits = self.0.waiting.try_acquire().ok();
-            }
-            let ended = async {
-                select! {
-                    () = returned => true,
-                    _ = drain.wait_for(Option::is_some) => true,
-                    _ = connection.closed() => false,
-                }
-            };
-            if waits.is_none() || !timeout_at(until, ended).await.unwrap_or(false) {
-                return Err((CloseCode::TooManyConnections, reason));
-            }
-        }
+            Some(_) if self.0.admission.places.taken(&group) >= max => format!(
+                "the peer has as many connections as one peer may have: {max} (`AcceptConfig::max_connections_per_peer`)"
+            ),
+            Some(_) => format!(
+                "the server has as many connections as it takes: {all} (`AcceptConfig::max_connections`)"
+            ),
+        };
+        tracing::warn!(%peer, reason, "refused a connection");
+        connection.close(
+            full.map_or(CloseCode::Drained, |_| CloseCode::TooManyConnections),
+            &reason,
+        );
+        None
     }
-
-    fn admit(&self, client: Client, standing: Option<Standing>) -> Result<Place, String> {
-        let AcceptConfig {
-            max_connections,
-            max_connections_per_peer,
-            max_calls_per_peer,
-            ..
-        } = self.0.config;
-        let mut shares = self.0.shares();
-        // A peer whose roles have changed gets a new share.
-        let share = shares
-            .get(&client)
-            .filter(|share| share.connections.standing() == standing)
-            .cloned()
-            .unwrap_or_else(|| self.0.quotas.share(standing, max_calls_per_peer));
-        // The account of a peer counts its connections only here, under the lock.
-        if share.connections.used() >= max_connections_per_peer && !client.is_of_other_protocol {
-            share.calls.set_crowded(true);
-            return Err(format!(
-                "the peer has as many connections as one peer may have: {max_connections_per_peer} \
-                 (`AcceptConfig::max_connections_per_peer`)"
-            ));
-        }
-        let is_full = share.connections.take(1).is_err();
-        share.calls.set_crowded(is_full);
-        if is_full {
-            return Err(format!(
-                "the server has as many connections as it takes: {max_connections} (`AcceptConfig::max_connections`)"
-            ));
-        }
-        shares.insert(client.clone(), share.clone());
-        Ok(Place {
-            server: self.clone(),
-            client,
-            share,
-        })
-    }
-}
-
-impl Inner {
-    fn shares(&self) -> MutexGuard<'_, HashMap<Client, Share>> {
-        self.shares.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn refuse(connection: &impl Quic, code: CloseCode, reason: &str) {
-    let peer = connection.peer();
-    tracing::warn!(%peer, reason, "refused a connection");
-    connection.close(code, reason);
 }
 
 /// Closes the connection of a peer that may not call any method.
@@ -556,12 +455,6 @@ impl ProtocolHandler for IrohServer {
         self.drain(SHUTDOWN_GRACE).await;
     }
 }
-
-const MAX_GRACE: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
-
-/// Maximum number of open connections of unknown peers, on a server that distinguishes callers. Further connections are closed directly
-/// after the handshake. These connections do not count towards [`AcceptConfig::max_connections`].
-pub const MAX_UNKNOWN_CONNECTIONS: usize = 256;
 
 /// Time for which a server that distinguishes callers keeps the connection of an unknown peer. Its calls are denied in this time, so that
 /// the peer learns the reason.
@@ -626,45 +519,6 @@ impl ServerHandle {
             handler.shutdown().await;
         }
         self.endpoint.close().await;
-    }
-}
-
-/// Place of a connection within the limits.
-struct Place {
-    server: IrohServer,
-    client: Client,
-    share: Share,
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let mut shares = self.server.0.shares();
-        self.share.connections.give_back(1);
-        let connections = &self.share.connections;
-        if connections.used() == 0
-            && let Entry::Occupied(share) = shares.entry(self.client.clone())
-            && Arc::ptr_eq(&share.get().connections, connections)
-        {
-            share.remove();
-        }
-        drop(shares);
-        self.server.0.place_returned.notify_waiters();
-    }
-}
-
-/// Counts a connection as open until it is dropped.
-struct OpenConnection<'a>(&'a watch::Sender<usize>);
-
-impl<'a> OpenConnection<'a> {
-    fn new(open: &'a watch::Sender<usize>) -> Self {
-        open.send_modify(|open| *open += 1);
-        Self(open)
-    }
-}
-
-impl Drop for OpenConnection<'_> {
-    fn drop(&mut self) {
-        self.0.send_modify(|open| *open -= 1);
     }
 }
 

@@ -25,6 +25,7 @@ use crate::{
     explain::no_answer,
     link::{CloseCode, Connection, LivenessConfig},
     platform::{Instant, sleep, timeout},
+    size_limits::SizeLimits,
     status::{Result, Status},
 };
 
@@ -154,7 +155,7 @@ impl IrohConnector {
         let Some(offer) = &self.offer else {
             return Ok(Connection::new(link, self.liveness));
         };
-        let connection = (offer.serve)(&offer.server, link, self.liveness);
+        let connection = (offer.serve)(offer, link, self.liveness);
         // The offer must be the first frame that the server reads.
         connection.hello().await?;
         Ok(connection)
@@ -288,17 +289,23 @@ impl Connect for IrohConnector {
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub(crate) server: IrohServer,
+    /// Limits of the calls that the handlers make to their caller.
+    pub(crate) sizes: SizeLimits,
     /// A pointer, so that the linker removes the server from clients that offer nothing.
-    serve: fn(&IrohServer, IrohLink, LivenessConfig) -> IrohConnection,
+    serve: fn(&Self, IrohLink, LivenessConfig) -> IrohConnection,
 }
 
 impl Offer {
     pub(crate) fn new(server: IrohServer) -> Self {
         Self {
             server,
-            serve: |server, link, liveness| {
+            sizes: SizeLimits::new(),
+            serve: |offer, link, liveness| {
                 let peer = link.connection().remote_id();
-                server.offered_to(&peer.into()).dialled(link, liveness)
+                offer
+                    .server
+                    .offered_to(&peer.into())
+                    .dialled(link, liveness, offer.sizes)
             },
         }
     }

@@ -10,19 +10,22 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::quic::Quic;
 use crate::{
     call::{Shutdown, Standing},
     dispatch::Channel,
     link::{
-        self, CallCount, CloseCode, Connection, Direction, Drain, Limits, LivenessConfig, Peaks,
-        Services,
+        self, CallCount, CloseCode, Connection, Direction, Drain, Limits, LivenessConfig, Offering,
+        Peaks, Services,
     },
     peers::{Presence, Session},
     platform::{Handle, sleep, spawn},
     server::Router,
+    size_limits::SizeLimits,
 };
 
 /// The services and limits of one connection.
@@ -40,36 +43,69 @@ impl Served {
     pub(super) fn accepted(self, link: impl Quic, drain: Drain) -> impl Future<Output = ()> {
         let (presence, router) = self.router.for_connection(link.peer(), self.standing);
         let (begin, reverse, calls) = (presence.begin(), link.clone(), Arc::clone(&self.calls));
+        let (session, layers) = (presence.session.clone(), Arc::clone(&self.router));
         let direction = Direction::Unknown(Box::new(move |hello| {
             let Some(hello) = hello else {
                 begin(None);
                 return Direction::Forward;
             };
             let (runtime, client) = (Handle::current(), Arc::new(OnceLock::new()));
-            let opened = Arc::clone(&client);
+            let (opened, served, to) = (
+                Arc::clone(&client),
+                Arc::clone(&calls),
+                session.lifecycle().destination.clone(),
+            );
             begin(Some(Box::new(move || {
                 let _entered = runtime.enter();
-                let open = || Connection::to_client(reverse.reversed(None), hello, calls);
-                Channel::new(opened.get_or_init(open).clone())
+                let open = || Connection::to_client(reverse.reversed(None), hello, served);
+                let connection = opened.get_or_init(open).clone();
+                to.follow(&connection.lifecycle().destination);
+                layers.reverse(Channel::new(connection))
             })));
-            Direction::Both(Box::new(move || {
-                client.get().is_some_and(Connection::is_busy)
-            }))
+            calls.accounts().inspect(|it| it.on_offer.notify_waiters());
+            Direction::Both(
+                session,
+                Box::new(move || client.get().is_some_and(Connection::is_busy)),
+            )
         }));
         self.run(link, presence, router, direction, drain)
     }
 
     /// Offers the services to a server, and returns the connection for calls to that server.
-    pub(super) fn dialled<L: Quic>(self, link: L, liveness: LivenessConfig) -> Connection<L> {
+    pub(super) fn dialled<L: Quic>(
+        self,
+        link: L,
+        liveness: LivenessConfig,
+        sizes: SizeLimits,
+    ) -> Connection<L> {
         let (presence, router) = self.router.for_connection(link.peer(), self.standing);
         let (stop, drain) = watch::channel(None);
         let router = router.with_shutdown(Shutdown(drain.clone()));
         let reverse = link.reversed(Some(self.limits.max_calls));
         let offer = (self.limits.max_calls, self.services.clone());
+        let drained = CancellationToken::new();
+        let stop = Offering {
+            stop,
+            drained: drained.clone(),
+        };
         let connection = Connection::offering(link, liveness, offer, Arc::clone(&self.calls), stop);
         let to_server = connection.borrowed();
-        presence.begin()(Some(Box::new(|| Channel::new(to_server))));
-        spawn(self.run(reverse, presence, router, Direction::Reverse, drain));
+        presence
+            .session
+            .lifecycle()
+            .destination
+            .join(&to_server.lifecycle().destination);
+        let to_server = self.router.reverse(Channel::new(to_server).limits(sizes));
+        presence.begin()(Some(Box::new(|| to_server)));
+        let served = self.run(
+            reverse,
+            presence,
+            router,
+            Direction::Reverse(drained.clone()),
+            drain,
+        );
+        let ended = drained.drop_guard();
+        spawn(served.map(|()| drop(ended)));
         connection
     }
 

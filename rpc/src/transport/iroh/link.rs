@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use iroh::{
     TransportAddr,
     endpoint::{
@@ -30,7 +31,7 @@ use super::{
 };
 use crate::{
     call::Peer,
-    connectivity::NetworkPath,
+    connection::NetworkPath,
     link::{
         Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
         SendHalf, StreamCode,
@@ -274,6 +275,13 @@ impl Link for IrohLink {
                 NetworkPath::Relay(relay.origin().ascii_serialization())
             }
             _ => NetworkPath::Other,
+        }
+    }
+
+    async fn watch_path(&self, changed: impl Fn() + Send) {
+        let mut paths = self.connection.paths_stream();
+        while paths.next().await.is_some() {
+            changed();
         }
     }
 

@@ -34,8 +34,7 @@ mod simulated;
 
 pub use self::{
     accept::{
-        AcceptConfig, IrohServer, MAX_UNKNOWN_CONNECTIONS, PLACE_TIMEOUT, SHUTDOWN_GRACE,
-        ServerHandle, UNKNOWN_PEER_TIME,
+        AcceptConfig, IrohServer, PLACE_TIMEOUT, SHUTDOWN_GRACE, ServerHandle, UNKNOWN_PEER_TIME,
     },
     config::{
         ACK_DELAY, ACK_PACKETS, ALPN, CONNECTION_WINDOW_BYTES, FAR_ALPN, FAR_STREAM_WINDOW_BYTES,
@@ -51,6 +50,7 @@ pub use self::{
     relays::{RELAY_TIMEOUT, parse_relay},
 };
 pub(crate) use self::{connect::Offer, error::explain_bind, handle::EndpointHandle};
+pub use crate::admission::MAX_UNKNOWN_CONNECTIONS;
 pub use crate::link::{Limits, LivenessConfig};
 pub use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey, address_lookup,

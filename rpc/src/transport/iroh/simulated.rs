@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     call::Peer,
-    connectivity::NetworkPath,
+    connection::NetworkPath,
     explain::no_answer,
     link::{
         Broken, CloseCode, Connection, Link, LivenessConfig, Packets, RecvHalf, SendHalf,
@@ -72,7 +72,7 @@ impl SimulatedConnector {
             offer
                 .server
                 .offered_to(&link.peer())
-                .dialled(link, self.liveness)
+                .dialled(link, self.liveness, offer.sizes)
         };
         connection.hello().await.map(|()| connection)
     }

@@ -16,7 +16,7 @@ use h2::client::SendRequest;
 use http::uri::Scheme;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::{oneshot, watch},
+    sync::oneshot,
     time::{Instant, sleep_until, timeout},
 };
 
@@ -28,11 +28,13 @@ use super::{
 };
 use crate::platform::{self, Handle};
 use crate::{
-    call::{Method, Recall, Request, Response, unless_recalled},
-    connectivity::{ChannelState, NetworkPath},
+    admission::{Place, Places},
+    call::{Method, Request, Response, Unsent},
+    connection::Destination,
+    connection::{ChannelState, NetworkPath},
+    connection::{Lifecycle, Phase},
     dispatch::Dispatch,
     method::Priority,
-    places::{Place, Places},
     status::{Result, Status},
     transport::grpc::{
         config::KeepAlive,
@@ -58,7 +60,8 @@ pub(crate) struct Settings {
     pub(crate) origin: Origin,
     pub(crate) options: Arc<MessageOptions>,
     pub(crate) keep_alive: Option<KeepAlive>,
-    pub(crate) local_addr: Option<SocketAddr>,
+    /// The local and the remote address.
+    pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
 }
 
 struct Inner {
@@ -69,10 +72,8 @@ struct Inner {
     places: Arc<Places>,
     oneway: Arc<OnewayCalls>,
     confirmed: Confirmed,
-    since: Instant,
-    local_addr: Option<SocketAddr>,
-    /// Reason why the connection accepts no new calls; `None` while it accepts calls.
-    retired: watch::Receiver<Option<Status>>,
+    addresses: Option<(SocketAddr, SocketAddr)>,
+    lifecycle: Arc<Lifecycle>,
     /// Notifies the connection's task when the last clone of the connection is dropped.
     _handles: oneshot::Sender<()>,
 }
@@ -87,7 +88,7 @@ impl GrpcConnection {
             origin,
             options,
             keep_alive,
-            local_addr,
+            addresses,
         } = settings;
         let socket = if origin.scheme == Some(Scheme::HTTPS) {
             ClientSocket::Tls
@@ -116,7 +117,8 @@ impl GrpcConnection {
         });
         let max_calls = send.current_max_send_streams();
         let places = Arc::new(Places::new(for_most_calls(max_calls)));
-        let (retire, retired) = watch::channel(None);
+        let lifecycle = Arc::new(Lifecycle::new(Destination::default()));
+        lifecycle.enter(Phase::Ready);
         let (handles, handles_dropped) = oneshot::channel();
         let streams = Streams {
             send,
@@ -136,7 +138,7 @@ impl GrpcConnection {
                 handles_dropped,
                 keep_alive,
                 rules,
-                retire,
+                lifecycle: Arc::clone(&lifecycle),
             },
         ));
         Ok(Self(Arc::new(Inner {
@@ -144,10 +146,9 @@ impl GrpcConnection {
             handover,
             places,
             oneway: Arc::default(),
-            since: Instant::now(),
             confirmed: Confirmed::default(),
-            local_addr,
-            retired,
+            addresses,
+            lifecycle,
             _handles: handles,
         })))
     }
@@ -155,7 +156,11 @@ impl GrpcConnection {
     /// Returns the local address of the connection. The server sees this address unless there is a proxy or a NAT in between.
     #[must_use]
     pub fn local_addr(&self) -> Option<SocketAddr> {
-        self.0.local_addr
+        self.0.addresses.map(|it| it.0)
+    }
+
+    pub(crate) fn remote_addr(&self) -> Option<SocketAddr> {
+        self.0.addresses.map(|it| it.1)
     }
 
     pub(super) fn max_calls(&self) -> usize {
@@ -164,12 +169,7 @@ impl GrpcConnection {
 
     /// Waits until the connection accepts no new calls, and returns the reason. Calls in flight may still complete.
     pub async fn retired(&self) -> Status {
-        let mut retired = self.0.retired.clone();
-        let lost = || Status::unavailable("the connection was closed").with_not_accepted();
-        match retired.wait_for(Option::is_some).await {
-            Ok(status) => status.clone().unwrap_or_else(lost),
-            Err(_) => lost(),
-        }
+        self.0.lifecycle.retired().await
     }
 
     /// Makes a call. Each call allocates this future and copies it, so large values are not held across an `await`.
@@ -241,7 +241,7 @@ impl GrpcConnection {
                 Err(_) => Err(self.retired().await.with_not_accepted()),
             }
         };
-        let mut entered = pin!(unless_recalled(call.recall, entered));
+        let mut entered = pin!(call.unsent.clone().wait(entered));
         let Some(deadline) = call.deadline else {
             return entered.await;
         };
@@ -276,7 +276,7 @@ struct WaitingCall<'a> {
     method: &'a Method,
     priority: Priority,
     deadline: Option<Instant>,
-    recall: Option<&'a Arc<Recall>>,
+    unsent: &'a Unsent,
 }
 
 impl<'a> WaitingCall<'a> {
@@ -285,7 +285,7 @@ impl<'a> WaitingCall<'a> {
             method: &request.method,
             priority: request.priority,
             deadline: request.deadline,
-            recall: request.recall.as_ref(),
+            unsent: &request.unsent,
         }
     }
 }
@@ -311,14 +311,12 @@ impl Dispatch for GrpcConnection {
         }
     }
 
+    fn destination(&self) -> Option<Destination> {
+        Some(self.0.lifecycle.destination.clone())
+    }
+
     fn channel_state(&self) -> ChannelState {
-        match &*self.0.retired.borrow() {
-            Some(reason) => reason.to_state(),
-            None => ChannelState::Connected {
-                since: self.0.since,
-                path: NetworkPath::Other,
-            },
-        }
+        self.0.lifecycle.state(NetworkPath::Other)
     }
 }
 
@@ -326,7 +324,7 @@ impl fmt::Debug for GrpcConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GrpcConnection")
             .field("origin", &self.0.streams.origin)
-            .field("retired", &*self.0.retired.borrow())
+            .field("retired", &self.0.lifecycle.refusal())
             .finish_non_exhaustive()
     }
 }
@@ -417,7 +415,14 @@ struct Monitor {
     handles_dropped: oneshot::Receiver<()>,
     keep_alive: Option<KeepAliveMonitor>,
     rules: PingRules,
-    retire: watch::Sender<Option<Status>>,
+    lifecycle: Arc<Lifecycle>,
+}
+
+/// Ends the connection if its runtime drops the task.
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        self.retire(Phase::Closed, "was closed");
+    }
 }
 
 impl Monitor {
@@ -429,7 +434,7 @@ impl Monitor {
             && let Poll::Ready(Err(error)) = runner.streams.send.poll_ready(cx)
         {
             self.runner = None;
-            self.retire(&format!("takes no new calls: {error}"));
+            self.retire(Phase::Draining, &format!("takes no new calls: {error}"));
         }
         if let Some(runner) = &self.runner {
             let max_calls = runner.streams.send.current_max_send_streams();
@@ -446,14 +451,10 @@ impl Monitor {
         Poll::Pending
     }
 
-    fn retire(&self, reason: &str) {
-        self.retire.send_if_modified(|retired| {
-            let first = retired.is_none();
-            retired.get_or_insert_with(|| {
-                Status::unavailable(format!("the connection {reason}")).with_not_accepted()
-            });
-            first
-        });
+    fn retire(&self, phase: fn(Status) -> Phase, reason: &str) {
+        self.lifecycle.enter(phase(
+            Status::unavailable(format!("the connection {reason}")).with_not_accepted(),
+        ));
         // Closed after the reason is set, because waiting calls read the reason as soon as they are woken.
         self.places.close();
     }
@@ -511,7 +512,7 @@ where
         monitor.rules.complain();
     }
     tracing::debug!(end, "a connection ended");
-    monitor.retire(&end);
+    monitor.retire(Phase::Closed, &end);
 }
 
 #[cfg(test)]
@@ -544,7 +545,7 @@ mod tests {
             },
             options: Arc::default(),
             keep_alive: None,
-            local_addr: None,
+            addresses: None,
         };
         let opened = GrpcConnection::open(near, settings, PingRules::default());
         let connection = opened.await.unwrap();

@@ -291,7 +291,7 @@ impl GrpcConnector {
                 .map_or_else(|| process.resolve(peer.host(), peer.port()), Ok)?;
             let socket = process.connect(Protocol::Tcp, to, Default::default()).await;
             let socket = socket.map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
-            let settings = self.settings(peer, Some(socket.address()));
+            let settings = self.settings(peer, Some((socket.address(), to)));
             let opened =
                 GrpcConnection::open(SimulatedTcp::new(socket), settings, self.ping_rules.clone());
             return Box::pin(Arc::clone(process).run(opened)).await;
@@ -330,7 +330,7 @@ impl GrpcConnector {
         }
     }
 
-    fn settings(&self, peer: &GrpcPeer, local_addr: Option<SocketAddr>) -> Settings {
+    fn settings(&self, peer: &GrpcPeer, addresses: Option<(SocketAddr, SocketAddr)>) -> Settings {
         Settings {
             origin: Origin {
                 scheme: Some(peer.scheme.clone()),
@@ -345,7 +345,7 @@ impl GrpcConnector {
             },
             options: Arc::clone(&self.options),
             keep_alive: self.keep_alive,
-            local_addr,
+            addresses,
         }
     }
 
@@ -365,7 +365,7 @@ impl GrpcConnector {
         // Disables Nagle's algorithm, so that small requests do not wait for acknowledgements of earlier ones.
         stream.set_nodelay(true)?;
         enable_tcp_keepalive(&stream);
-        let settings = self.settings(peer, stream.local_addr().ok());
+        let settings = self.settings(peer, stream.local_addr().ok().map(|it| (it, address)));
         if !peer.is_tls() {
             return GrpcConnection::open(stream, settings, self.ping_rules.clone()).await;
         }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::call::HttpCaller;
 use crate::{
-    call::{Request, Response, unless_recalled},
+    call::{Request, Response},
     dispatch::Dispatch,
     peers::Session,
     status::{Result, Status},
@@ -119,7 +119,7 @@ where
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     async fn call(self, request: Request) -> Result<Response> {
-        let (streams, recall) = (request.body.is_stream(), request.recall.clone());
+        let (streams, unsent) = (request.body.is_stream(), request.unsent.clone());
         let caller = self.is_in_process.then(|| caller(&request));
         let (mut request, pending) = encode_request(request, &self.options, &self.origin)?;
         *request.extensions_mut() = caller.unwrap_or_default();
@@ -128,7 +128,7 @@ where
             let ready = poll_fn(|cx| service.poll_ready(cx)).await;
             ready.map_err(|error| status::of_error(error, pending.path(), Sent::No))
         };
-        unless_recalled(recall.as_ref(), ready).await?;
+        unsent.wait(ready).await?;
         let (request, end) = if streams {
             let (parts, body) = request.into_parts();
             let (body, end) = abortable(body);

@@ -5,7 +5,8 @@ use std::{fmt, sync::Arc};
 use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Compression as Messages, Request, Response},
-    connectivity::ChannelState,
+    connection::ChannelState,
+    connection::Destination,
     dispatch::{BoxFuture, Dispatch, Layer},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
@@ -99,6 +100,10 @@ impl<D: Dispatch> Dispatch for Compressing<D> {
 
     fn size_limits(&self) -> SizeLimits {
         self.inner.size_limits()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.inner.destination()
     }
 
     fn channel_state(&self) -> ChannelState {

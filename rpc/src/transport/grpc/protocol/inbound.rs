@@ -21,10 +21,10 @@ use super::{
     timeout::CallDeadline,
 };
 use crate::{
+    admission::{Account, Charge, Exceeded},
     call::{Batch, BodyStream, Compression, Method, check_size},
     metadata::Metadata,
     proto::encoded_limit_bytes,
-    quota::{Account, Charge, Exceeded},
     status::{Result, Status},
     transport::grpc::http2::ReceivedBody,
     wire::limits::BATCH_BYTES,
@@ -534,7 +534,7 @@ mod tests {
     use http_body::Frame;
 
     use super::*;
-    use crate::{code::Code, quota::Quota, transport::grpc::protocol::frame::put_prefix};
+    use crate::{admission::Quota, code::Code, transport::grpc::protocol::frame::put_prefix};
 
     /// A body with a single chunk, whose end the test controls.
     struct Sent {

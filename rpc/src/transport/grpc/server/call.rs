@@ -23,19 +23,20 @@ use tokio::time::Instant;
 use super::caller::Callers;
 use crate::size_limits::SizeLimits;
 use crate::{
+    admission::Accounts,
+    admission::{Account, Quota},
     call::{
         Body, Compression, Executions, Extensions, Method, Peer, Request, Response, Wait,
         check_metadata,
     },
+    call::{Subscribed, Unsent},
     codec::Codec,
     dispatch::Dispatch,
     metadata::Metadata,
     method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
-    quota::{Account, Quota},
     server::{check_response, panicked},
     status::{Result, Status},
     transport::grpc::{
-        admission::ClientAccounts,
         config::{MAX_INBOUND_BYTES, MIN_RESERVED_BYTES},
         http2::ReceivedBody,
         protocol::{
@@ -59,7 +60,7 @@ pub(crate) struct MessageOptions {
     max_message_bytes: usize,
     /// Limits the memory of incomplete requests.
     inbound_bytes: Arc<Quota>,
-    /// Account for the requests of clients without [`ClientAccounts`].
+    /// Account for the requests of clients without [`Accounts`].
     account: Arc<Account>,
 }
 
@@ -135,7 +136,7 @@ impl MessageOptions {
 pub(crate) fn answer<'a, D, B>(
     dispatch: &'a D,
     options: &'a MessageOptions,
-    accounts: Option<&ClientAccounts>,
+    accounts: Option<&Accounts>,
     peer: Peer,
     callers: &Callers,
     refusal: Option<Status>,
@@ -161,7 +162,7 @@ where
 fn read_call<'a, D, B>(
     dispatch: &D,
     options: &'a MessageOptions,
-    accounts: Option<&ClientAccounts>,
+    accounts: Option<&Accounts>,
     peer: Peer,
     callers: &Callers,
     refusal: Option<Status>,
@@ -172,7 +173,7 @@ where
     B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
     match content_type(&parts.method, &parts.headers) {
         ContentType::Grpc => {}
         ContentType::OtherCodec(name) => {
@@ -206,6 +207,9 @@ where
     };
     let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
     let mut request = head.into_request(peer, Body::empty());
+    if let Some(subscribed) = parts.extensions.remove::<Subscribed>() {
+        request.set_extension(subscribed);
+    }
     if !parts.extensions.is_empty() {
         request.set_extension(parts.extensions);
     }
@@ -418,7 +422,9 @@ impl Head {
             priority: self.priority,
             peer,
             body,
-            recall: None,
+            unsent: Unsent::KEPT,
+            is_retried: false,
+            is_measured: false,
             has_own_deadline: false,
             is_nested: false,
             wait: Wait::No,

@@ -33,11 +33,12 @@ use super::{
 };
 use crate::call::HttpCaller;
 use crate::{
+    admission::Accounts,
     call::{Peer, Standing},
     peers::{Presence, Session},
     server::Router,
     status::{Result, Status},
-    transport::grpc::{admission::ClientAccounts, http2::ReceivedBody, protocol::Outbound},
+    transport::grpc::{http2::ReceivedBody, protocol::Outbound},
 };
 
 /// State that the calls of a connection share.
@@ -47,9 +48,12 @@ pub(crate) struct ConnectionContext {
     pub(crate) session: Session,
     pub(crate) peer: Peer,
     pub(super) callers: Callers,
-    pub(crate) accounts: Arc<ClientAccounts>,
+    pub(crate) accounts: Arc<Accounts>,
     /// Number of calls in flight.
     pub(crate) calls: AtomicUsize,
+    /// Number of those calls that end at the shutdown, and whether there ever was one.
+    pub(super) subscriptions: AtomicUsize,
+    pub(super) has_subscribed: AtomicBool,
     /// Set by a call that waits until its response is written.
     pub(crate) has_large_response: AtomicBool,
     /// Notifies the calls in flight that they are aborted.
@@ -90,7 +94,7 @@ impl ConnectionContext {
         shared: &Arc<ServerState>,
         router: Arc<Router>,
         presence: &Presence,
-        accounts: Arc<ClientAccounts>,
+        accounts: Arc<Accounts>,
         socket: HttpCaller,
     ) -> Self {
         Self {
@@ -101,6 +105,8 @@ impl ConnectionContext {
             accounts,
             peer: presence.session.peer().clone(),
             calls: AtomicUsize::new(0),
+            subscriptions: AtomicUsize::new(0),
+            has_subscribed: AtomicBool::new(false),
             has_large_response: AtomicBool::new(false),
             abort: Arc::default(),
             #[cfg(feature = "grpc-web")]
@@ -114,13 +120,19 @@ impl ConnectionContext {
         self.accounts.standing == Some(Standing::Unknown)
     }
 
+    /// Returns whether the client is a subscriber without other calls, for which a shutdown does not wait.
+    pub(super) fn only_subscribes(&self) -> bool {
+        self.has_subscribed.load(Ordering::Relaxed)
+            && self.calls.load(Ordering::Relaxed) <= self.subscriptions.load(Ordering::Relaxed)
+    }
+
     /// Returns the shutdown sequence of the connection. Before it drains, the connection waits for another call for at most `patience`.
     pub(crate) fn shutdown(&self, patience: Duration) -> ConnectionShutdown {
         let Self { shared, .. } = self;
         if self.is_unknown() {
-            ConnectionShutdown::of_unknown_peer(shared.drained())
+            ConnectionShutdown::of_unknown_peer(shared.admission.shutdown().0)
         } else {
-            ConnectionShutdown::new(shared.drained(), shared.max_age, patience)
+            ConnectionShutdown::new(shared.admission.shutdown().0, shared.max_age, patience)
                 .ending_with(self.session.clone())
         }
     }

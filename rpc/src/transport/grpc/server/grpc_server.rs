@@ -29,11 +29,12 @@ use crate::platform;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
+    admission::Quota,
     observe::LogLimiter,
     server::Router,
     status::OneLine,
     transport::grpc::{
-        config::{GrpcConfig, MAX_UNREAD_BYTES},
+        config::{GrpcConfig, MAX_UNREAD_BYTES, MIN_RESERVED_BYTES},
         protocol::encoding::Encoding,
     },
 };
@@ -311,7 +312,8 @@ impl GrpcServer {
             MessageOptions::new(self.accept, self.send, max_message_bytes, max_inbound_bytes);
         let mut shared = ServerState::new(self.router, options, self.tonic_services, self.config);
         shared.max_age = self.max_age;
-        shared.clients.set_max_unread_bytes(self.max_unread_bytes);
+        shared.admission.quotas.unread_bytes =
+            Quota::new(self.max_unread_bytes, MIN_RESERVED_BYTES);
         #[cfg(feature = "grpc-web")]
         {
             shared.web = self.web;
@@ -344,7 +346,7 @@ impl GrpcHandle {
     /// Returns the number of open connections, including connections without a call.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.shared.connections()
+        self.shared.admission.connections()
     }
 
     /// Shuts the server down gracefully.
@@ -356,18 +358,14 @@ impl GrpcHandle {
     /// # Cancel safety
     /// The shutdown continues if the future is dropped.
     pub async fn shutdown(self, grace: Duration) {
-        let now = Instant::now();
-        // A grace period that is too long for the clock is equivalent to no limit.
-        let until = now.checked_add(grace).unwrap_or(now + FOREVER);
+        let until = platform::after(Instant::now(), grace);
         // Fails only if the task has panicked in the user's [`Listener`].
         let _ = self.stop.send(until);
         let _ = self.accepting.await;
-        self.shared.begin_drain(until);
-        self.shared.all_closed().await;
+        self.shared.admission.drain(until);
+        self.shared.admission.all_closed().await;
     }
 }
-
-const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// Accepts connections until the server shuts down, and then drains all connections.
 async fn accept_all<L: Listener>(
@@ -416,7 +414,7 @@ async fn accept_all<L: Listener>(
     }
     listener.resume();
     drop(listener);
-    shared.begin_drain(until);
+    shared.admission.drain(until);
 }
 
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, which an immediate retry would not solve.

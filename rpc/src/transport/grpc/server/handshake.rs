@@ -4,9 +4,8 @@
 //! Each stage has its own limit, and connections over the limit wait. Before its first bytes, a connection occupies only a socket. A silent
 //! client therefore takes no capacity from other clients.
 
-use std::{future::Future, io, pin::pin, sync::Arc, time::Duration};
+use std::{future::Future, io, time::Duration};
 
-use futures_util::FutureExt as _;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -19,19 +18,23 @@ use super::http1;
 use super::{
     connection::UNKNOWN_PEER,
     http2,
+    refusal::refuse,
     shutdown::STALL_TIMEOUT,
     state::{OpenConnection, ServerState},
 };
 use crate::platform;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
-use crate::{call::HttpCaller, status::OneLine};
 use crate::{
-    call::{Peer, Standing},
+    admission::{Accounts, ClientGroup, Full, MAX_UNKNOWN_CONNECTIONS, PendingConnection, Permit},
+    call::HttpCaller,
+    status::OneLine,
+};
+use crate::{
+    call::Peer,
     link::drain_begins,
     transport::grpc::{
-        admission::{ClientAccounts, ClientGroup, PendingConnection, Permit, refuse},
-        config::MAX_UNKNOWN_CONNECTIONS,
+        config::GrpcConfig,
         socket::{PathAuthority, Rewind},
     },
 };
@@ -81,7 +84,7 @@ where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let shared = open.shared().clone();
-    let mut server = shared.drained();
+    let mut server = shared.admission.shutdown().0;
     let time_for_silence = Instant::now() + STALL_TIMEOUT;
     let socket = of_socket(&io, &peer);
     let mut io = Rewind::new(io);
@@ -107,7 +110,7 @@ async fn first_bytes<I: AsyncRead + Unpin>(
     if let Ok(first) = timeout(PLACE_TIMEOUT.min(limit), io.any()).await {
         return first;
     }
-    if shared.places.is_full() {
+    if shared.admission.places.is_full() {
         return Err(io::Error::other(
             "the client has sent nothing, and the server has no room for another connection",
         ));
@@ -193,42 +196,25 @@ where
 ///
 /// # Errors
 /// Returns the reason for refusing the connection, with the limit and the name of the setting.
-async fn place(
-    shared: &ServerState,
-    peer: &Peer,
-    accounts: &ClientAccounts,
-) -> Result<Permit, String> {
+async fn place(shared: &ServerState, peer: &Peer, accounts: &Accounts) -> Result<Permit, String> {
     let group = ClientGroup::of(peer);
-    if accounts.standing == Some(Standing::Unknown) {
-        let place = shared.unknown_places.acquire(group, usize::MAX, None);
-        return place.now_or_never().ok_or_else(|| {
-            format!(
-                "{UNKNOWN_PEER} ({MAX_UNKNOWN_CONNECTIONS} such connections are open, as many as MAX_UNKNOWN_CONNECTIONS allows)"
-            )
-        });
-    }
-    let (max, setting) = group.max_connections(&shared.config);
-    let account = Some(Arc::clone(&accounts.connections));
-    let mut place = pin!(shared.places.acquire(group.clone(), max, account));
-    loop {
-        let before = shared.places.granted(&group);
-        if let Ok(place) = timeout(PLACE_TIMEOUT, &mut place).await {
-            return Ok(place);
-        }
-        if shared.places.granted(&group) == before {
-            break;
-        }
-    }
-    let all = shared.config.max_connections;
-    let is_full = shared.places.is_full();
-    Err(if !is_full && shared.places.taken(&group) >= max {
-        format!("{max} connections are open, as many as {setting} allows")
-    } else if is_full {
-        format!("{all} connections are open, as many as GrpcConfig::max_connections allows")
-    } else {
-        format!(
+    let ((max, setting), all) = (
+        group.max_connections(&shared.config),
+        shared.config.max_connections,
+    );
+    let place = shared
+        .admission
+        .place(group, accounts, max, PLACE_TIMEOUT)
+        .await;
+    place.map_err(|full| match full {
+        Full::Peer => format!("{max} connections are open, as many as {setting} allows"),
+        Full::Server => format!("{all} connections are open, as many as GrpcConfig::max_connections allows"),
+        Full::Share => format!(
             "no place is left for this client among the {all} connections that GrpcConfig::max_connections allows"
-        )
+        ),
+        Full::Unknown => format!(
+            "{UNKNOWN_PEER} ({MAX_UNKNOWN_CONNECTIONS} such connections are open, as many as MAX_UNKNOWN_CONNECTIONS allows)"
+        ),
     })
 }
 
@@ -251,4 +237,31 @@ async fn shut_down(server: &mut watch::Receiver<Option<Instant>>, at_most: Optio
 
 fn was_shut_down() -> io::Error {
     io::Error::other("the server has shut down")
+}
+
+impl ClientGroup {
+    /// Returns the maximum number of connections of the group, and the name of the setting.
+    const fn max_connections(&self, config: &GrpcConfig) -> (usize, &'static str) {
+        match self {
+            Self::Address(_) => (
+                config.max_connections_per_address,
+                "GrpcConfig::max_connections_per_address",
+            ),
+            Self::Identity(_) => (
+                config.max_connections_per_identity,
+                "GrpcConfig::max_connections_per_identity",
+            ),
+            _ => (config.max_connections, "GrpcConfig::max_connections"),
+        }
+    }
+
+    /// Returns the maximum number of concurrent handshakes of the group. Peers have no certificate before the handshake.
+    fn max_handshakes(&self, config: &GrpcConfig) -> usize {
+        let max = match self {
+            Self::Address(_) | Self::Identity(_) => config.max_handshakes_per_address,
+            _ => config.max_handshakes,
+        };
+        // With a limit of zero, the server could not serve any connection.
+        max.max(1)
+    }
 }

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::OptionFuture;
 use h2::{
     Reason,
     server::{Connection, SendResponse},
@@ -26,6 +27,7 @@ use tokio::{
 use super::{
     connection::{ConnectionContext, UNKNOWN_PEER},
     in_flight::Chunk,
+    refusal::farewell,
     respond::{serve_call, start},
     shutdown::{ConnectionShutdown, NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
@@ -36,7 +38,6 @@ use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
     call::Peer,
     transport::grpc::{
-        admission::farewell,
         http2::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
             ReceivedBody as _, RecvBody, WakeFilter, Windows, server_builder,
@@ -125,6 +126,8 @@ where
     let mut shutdown = connection.shutdown(NEXT_CALL_TIMEOUT);
     let mut demoted = pin!(connection.demoted());
     let mut is_demoted = false;
+    // Starts with the drain of a server that shuts down.
+    let mut cut = None;
     let mut closes_idle = false;
     let mut windows = Windows::server(shared.config.max_calls_per_connection);
     let mut turn = LastTurn::default();
@@ -201,8 +204,15 @@ where
                 is_demoted = true;
                 shutdown.begin();
             }
+            Some(()) = OptionFuture::from(cut.as_mut()) => {
+                if connection.only_subscribes() {
+                    return false;
+                }
+                cut = Some(Box::pin(platform::sleep(NEXT_CALL_TIMEOUT)));
+            }
             step = shutdown.next() => match step {
                 Step::Drain => {
+                    cut = shared.admission.is_draining().then(|| Box::pin(platform::sleep(NEXT_CALL_TIMEOUT)));
                     drains.store(true, Ordering::Relaxed);
                     if connection.is_unknown() {
                         receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));

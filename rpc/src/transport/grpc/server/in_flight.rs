@@ -6,7 +6,10 @@
 use std::{
     mem,
     pin::Pin,
-    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll},
 };
 
@@ -20,8 +23,8 @@ use super::{
     unsent::Unsent,
 };
 use crate::{
+    admission::{Charge, Exceeded, Full, Rank},
     dispatch::Dispatch as _,
-    quota::{Charge, Exceeded},
     status::{Result, Status},
     transport::grpc::config::UNREAD_TIME,
 };
@@ -33,37 +36,9 @@ pub(super) const UNWATCHED_BYTES: usize = 16 * 1024;
 pub(crate) struct InFlight {
     connection: Arc<ConnectionContext>,
     /// `None` if the call was refused.
-    place: Option<Place>,
+    place: Option<Rank>,
+    is_subscription: AtomicBool,
     unsent: Unsent,
-}
-
-/// Place of a call among the calls of the server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    Normal,
-    /// In the reserve for calls with critical priority.
-    Critical,
-}
-
-impl Place {
-    /// Takes a place.
-    ///
-    /// # Errors
-    /// Returns `RESOURCE_EXHAUSTED` if the server or the client has as many calls in flight as permitted.
-    fn take(connection: &ConnectionContext, path: &str) -> Result<Self> {
-        let accounts = &connection.accounts;
-        if let Err(Exceeded(limit)) = accounts.calls.take(1) {
-            if takes_reserve(connection, path) {
-                return Ok(Self::Critical);
-            }
-            return Err(refusal(connection, limit));
-        }
-        if accounts.calls.used() > accounts.max_calls {
-            accounts.calls.give_back(1);
-            return Err(refusal_of_certificate(connection));
-        }
-        Ok(Self::Normal)
-    }
 }
 
 impl InFlight {
@@ -75,16 +50,31 @@ impl InFlight {
         path: &str,
     ) -> (Arc<Self>, Option<Status>) {
         connection.calls.fetch_add(1, Relaxed);
-        let (place, refusal) = match Place::take(connection, path) {
+        let (place, refusal) = match connection.accounts.admit(
+            |it| it.take(1).is_ok(),
+            || may_use_reserve(connection, path),
+        ) {
             Ok(place) => (Some(place), None),
-            Err(status) => (None, Some(status)),
+            Err(Full::Peer) => (None, Some(refusal_of_certificate(connection))),
+            Err(_) => (
+                None,
+                Some(refusal(connection, connection.accounts.calls.limit())),
+            ),
         };
         let call = Self {
             connection: Arc::clone(connection),
             place,
             unsent: Unsent::default(),
+            is_subscription: AtomicBool::new(false),
         };
         (Arc::new(call), refusal)
+    }
+
+    /// Records that the response ends at the shutdown.
+    pub(super) fn subscribe(&self) {
+        self.is_subscription.store(true, Relaxed);
+        self.connection.subscriptions.fetch_add(1, Relaxed);
+        self.connection.has_subscribed.store(true, Relaxed);
     }
 
     /// Completes when the response was sent, except for a small rest.
@@ -95,28 +85,21 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
+        if *self.is_subscription.get_mut() {
+            self.connection.subscriptions.fetch_sub(1, Relaxed);
+        }
         self.connection.calls.fetch_sub(1, Relaxed);
-        let accounts = &self.connection.accounts;
-        match self.place {
-            Some(Place::Normal) => accounts.calls.give_back(1),
-            Some(Place::Critical) => accounts.critical_calls.give_back(1),
-            None => {}
+        if let Some(place) = self.place {
+            self.connection.accounts.of(place).give_back(1);
         }
     }
 }
 
-/// Takes a place in the reserve for critical calls, if the client may call the method and the server declares it as critical.
+/// Returns whether the server declares the method as critical, and the client may call it.
 #[cold]
-fn takes_reserve(connection: &ConnectionContext, path: &str) -> bool {
-    let ConnectionContext {
-        shared,
-        peer,
-        accounts,
-        ..
-    } = connection;
-    is_critical(shared.router.resolve(path))
-        && shared.router.permits(peer, path)
-        && accounts.critical_calls.take(1).is_ok()
+fn may_use_reserve(connection: &ConnectionContext, path: &str) -> bool {
+    let router = &connection.shared.router;
+    is_critical(router.resolve(path)) && router.permits(&connection.peer, path)
 }
 
 #[cold]

@@ -13,6 +13,7 @@ mod http2;
 mod in_flight;
 mod listener;
 mod mounted;
+mod refusal;
 mod respond;
 mod shutdown;
 mod state;

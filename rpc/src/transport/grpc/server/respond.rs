@@ -7,6 +7,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use futures_util::FutureExt as _;
 use h2::{Reason, server::SendResponse};
 use http_body::Body as _;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -16,11 +17,11 @@ use super::{
     connection::{ConnectionContext, ResponseBody, grace_period_over, response_not_read},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
 };
-use crate::platform;
 use crate::transport::grpc::{
     http2::{Pump, RecvBody},
     socket::LINGER,
 };
+use crate::{call::Subscribed, dispatch::Dispatch as _, platform};
 
 /// Polls a call once in the current task, and spawns a task only if the call is not complete. Most calls complete immediately.
 ///
@@ -36,7 +37,7 @@ pub(super) fn start(call: impl Future<Output = ()> + Send + 'static) {
 /// Runs a call of any kind.
 pub(super) async fn serve_call(
     connection: Arc<ConnectionContext>,
-    request: http::Request<RecvBody>,
+    mut request: http::Request<RecvBody>,
     mut respond: SendResponse<Chunk>,
 ) {
     if connection.is_aborted() {
@@ -46,9 +47,21 @@ pub(super) async fn serve_call(
     }
     // The place is held until the response was sent.
     let (call, refusal) = InFlight::begin(&connection, request.uri().path());
+    let method = connection.router.resolve(request.uri().path());
+    let subscribed = method
+        .filter(|it| it.shape.server_streams())
+        .map(|_| Subscribed::default());
+    if let Some(subscribed) = &subscribed {
+        request.extensions_mut().insert(subscribed.clone());
+    }
     // Boxed, so that a stream that lasts long does not keep the memory of this future.
     let answer = Box::pin(connection.answer(refusal, request));
-    respond_with(Arc::clone(&connection), respond, call, answer).await;
+    let answer = answer.inspect(|_| {
+        if subscribed.is_some_and(|it| it.0.get().is_some()) {
+            call.subscribe();
+        }
+    });
+    respond_with(Arc::clone(&connection), respond, Arc::clone(&call), answer).await;
 }
 
 /// Sends the response that `answer` returns, unless the call ends first.

@@ -2,18 +2,20 @@
 
 use std::{collections::HashMap, convert::Infallible, fmt, sync::Arc};
 
-use tokio::{sync::watch, time::Instant};
 use tonic::body::Body as TonicBody;
 
 use super::{call::MessageOptions, shutdown::MaxAge};
 use crate::{
-    call::{Peer, Shutdown, Standing},
+    admission::{
+        Accounts, Admission, ClientGroup, FairSemaphore, Open, PendingConnections, Quota, Quotas,
+    },
+    call::{Peer, Standing},
     dispatch::BoxFuture,
     observe::LogLimiter,
     server::Router,
-    transport::grpc::{
-        admission::{ClientAccounts, Clients, FairSemaphore, PendingConnections},
-        config::{GrpcConfig, MAX_UNKNOWN_CONNECTIONS},
+    transport::grpc::config::{
+        GrpcConfig, MAX_CALLS_OF_ONE_CERTIFICATE, MAX_UNREAD_BYTES, MIN_RESERVED_BYTES,
+        MIN_RESERVED_CALLS, MIN_RESERVED_CONNECTIONS,
     },
 };
 
@@ -32,20 +34,13 @@ pub(crate) struct ServerState {
     pub(crate) pending_connections: Arc<PendingConnections>,
     /// Limits the concurrent handshakes.
     pub(crate) handshakes: Arc<FairSemaphore>,
-    /// Limits the connections that are served at once.
-    pub(crate) places: Arc<FairSemaphore>,
-    /// Limits the connections of clients that may not call any method.
-    pub(crate) unknown_places: Arc<FairSemaphore>,
-    /// Limits that the clients share.
-    pub(crate) clients: Clients,
+    pub(crate) admission: Admission,
     /// Limits the log messages about refused connections.
     pub(crate) refused_connections: LogLimiter,
     /// Limits the log messages about refused calls.
     pub(crate) refused_calls: LogLimiter,
     /// Limits the log messages about unread responses.
     pub(crate) unread_responses: LogLimiter,
-    drain: watch::Sender<Option<Instant>>,
-    open: watch::Sender<usize>,
 }
 
 impl ServerState {
@@ -55,12 +50,15 @@ impl ServerState {
         tonic_services: HashMap<&'static str, Box<dyn TonicService>>,
         config: GrpcConfig,
     ) -> Self {
-        let drain = watch::Sender::new(None);
-        let places = FairSemaphore::new(config.max_connections);
-        let inbound_bytes = Arc::clone(options.inbound_bytes());
+        let admission = Admission::new(Quotas {
+            connections: Quota::new(config.max_connections, MIN_RESERVED_CONNECTIONS),
+            calls: Quota::new(config.max_calls, MIN_RESERVED_CALLS),
+            inbound_bytes: Arc::clone(options.inbound_bytes()),
+            unread_bytes: Quota::new(MAX_UNREAD_BYTES, MIN_RESERVED_BYTES),
+        });
         Self {
-            clients: Clients::new(&config, Arc::clone(places.quota()), inbound_bytes),
-            router: Arc::new(router.with_shutdown(Shutdown(drain.subscribe()))),
+            router: Arc::new(router.with_shutdown(admission.shutdown())),
+            admission,
             options,
             tonic_services,
             config,
@@ -71,44 +69,18 @@ impl ServerState {
             max_age: MaxAge::default(),
             pending_connections: PendingConnections::of_process(),
             handshakes: FairSemaphore::new(config.max_handshakes.max(1)),
-            places,
-            unknown_places: FairSemaphore::new(MAX_UNKNOWN_CONNECTIONS),
             refused_connections: LogLimiter::new(),
             refused_calls: LogLimiter::new(),
             unread_responses: LogLimiter::new(),
-            drain,
-            open: watch::Sender::new(0),
         }
-    }
-
-    /// Returns the number of open connections.
-    pub(crate) fn connections(&self) -> usize {
-        *self.open.borrow()
     }
 
     /// Counts a connection as open until the guard is dropped.
     pub(crate) fn open(self: &Arc<Self>) -> OpenConnection {
-        self.open.send_modify(|open| *open += 1);
-        OpenConnection(Arc::clone(self))
-    }
-
-    /// Starts to drain all connections. Calls in flight are aborted at `until`.
-    pub(crate) fn begin_drain(&self, until: Instant) {
-        self.drain.send_if_modified(|drain| {
-            let first = drain.is_none();
-            drain.get_or_insert(until);
-            first
-        });
-    }
-
-    /// Waits until all connections are closed.
-    pub(crate) async fn all_closed(&self) {
-        let _ = self.open.subscribe().wait_for(|open| *open == 0).await;
-    }
-
-    /// Returns a receiver for the shutdown state: `None` while the server runs, and then the time at which calls in flight are aborted.
-    pub(crate) fn drained(&self) -> watch::Receiver<Option<Instant>> {
-        self.drain.subscribe()
+        OpenConnection {
+            shared: Arc::clone(self),
+            _open: self.admission.open(),
+        }
     }
 
     /// Returns the standing of a client after its handshake. Returns `None` if no layer distinguishes the callers.
@@ -121,8 +93,13 @@ impl ServerState {
     }
 
     /// Returns the accounts of a client after its handshake.
-    pub(crate) fn accounts(&self, peer: &Peer) -> Arc<ClientAccounts> {
-        self.clients.accounts(peer, self.standing(peer))
+    pub(crate) fn accounts(&self, peer: &Peer) -> Arc<Accounts> {
+        let standing = self.standing(peer);
+        let max_calls = standing.map_or(max_calls_of_certificate(self.config.max_calls), |_| {
+            usize::MAX
+        });
+        self.admission
+            .accounts(ClientGroup::of(peer), standing, max_calls)
     }
 }
 
@@ -136,17 +113,23 @@ impl fmt::Debug for ServerState {
 }
 
 /// An open connection.
-pub(crate) struct OpenConnection(Arc<ServerState>);
+pub(crate) struct OpenConnection {
+    shared: Arc<ServerState>,
+    _open: Open,
+}
 
 impl OpenConnection {
     pub(crate) const fn shared(&self) -> &Arc<ServerState> {
-        &self.0
+        &self.shared
     }
 }
 
-impl Drop for OpenConnection {
-    fn drop(&mut self) {
-        self.0.open.send_modify(|open| *open -= 1);
+/// Returns the limit of one certificate on a server without roles that takes `all` calls.
+const fn max_calls_of_certificate(all: usize) -> usize {
+    if all > MAX_CALLS_OF_ONE_CERTIFICATE {
+        all / 2
+    } else {
+        usize::MAX
     }
 }
 
@@ -186,5 +169,15 @@ where
 impl fmt::Debug for dyn TonicService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("TonicService")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn one_certificate_may_hold_half_of_many_calls() {
+        let limits =
+            [100, 16_384, 16_386, 65_536].map(|all| super::max_calls_of_certificate(all).min(all));
+        assert_eq!(limits, [100, 16_384, 8193, 32_768]);
     }
 }

@@ -19,6 +19,7 @@ use super::{
     schema::ConnectProtocol,
 };
 use crate::{
+    admission::Accounts,
     call::{Body, Expiry, Peer, Request},
     code::Code,
     dispatch::Dispatch as _,
@@ -27,7 +28,6 @@ use crate::{
     status::{Result, Status},
     transcode::{MAX_JSON_BYTES, Transcoder},
     transport::grpc::{
-        admission::ClientAccounts,
         http2::ReceivedBody,
         protocol::{Inbound, headers::is_grpc},
         server::{
@@ -49,7 +49,7 @@ pub(crate) struct Server<'a> {
     pub(crate) origins: &'a Origins,
     pub(crate) router: &'a Router,
     pub(crate) options: &'a MessageOptions,
-    pub(crate) accounts: &'a ClientAccounts,
+    pub(crate) accounts: &'a Accounts,
     pub(crate) peer: &'a Peer,
     pub(crate) callers: &'a Callers,
 }

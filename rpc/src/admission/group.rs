@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use crate::{call::Peer, transport::grpc::config::GrpcConfig};
+use crate::call::Peer;
 
 /// Clients that share a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -11,6 +11,8 @@ pub(crate) enum ClientGroup {
     Address(IpAddr),
     /// All clients with the same key, or with the same certificate if the key has another type than Ed25519.
     Identity(Peer),
+    /// The connections of one key, or of all unknown keys, to other protocols on the same endpoint.
+    OtherProtocol(Option<Peer>),
     /// All clients without an address and a certificate, such as clients of a Unix socket.
     Unknown,
 }
@@ -25,31 +27,6 @@ impl ClientGroup {
             Peer::Key(_) | Peer::Certificate(_) => Self::Identity(peer.clone()),
             Peer::Memory | Peer::Unknown => Self::Unknown,
         }
-    }
-
-    /// Returns the maximum number of connections of the group, and the name of the setting.
-    pub(crate) const fn max_connections(&self, config: &GrpcConfig) -> (usize, &'static str) {
-        match self {
-            Self::Address(_) => (
-                config.max_connections_per_address,
-                "GrpcConfig::max_connections_per_address",
-            ),
-            Self::Identity(_) => (
-                config.max_connections_per_identity,
-                "GrpcConfig::max_connections_per_identity",
-            ),
-            Self::Unknown => (config.max_connections, "GrpcConfig::max_connections"),
-        }
-    }
-
-    /// Returns the maximum number of concurrent handshakes of the group. Peers have no certificate before the handshake.
-    pub(crate) fn max_handshakes(&self, config: &GrpcConfig) -> usize {
-        let max = match self {
-            Self::Address(_) | Self::Identity(_) => config.max_handshakes_per_address,
-            Self::Unknown => config.max_handshakes,
-        };
-        // With a limit of zero, the server could not serve any connection.
-        max.max(1)
     }
 }
 

@@ -51,7 +51,7 @@ impl PendingConnections {
         Self::new(MAX_WAITING_CONNECTIONS.min(most))
     }
 
-    fn new(max: usize) -> Arc<Self> {
+    pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
             state: Mutex::default(),

@@ -2,7 +2,10 @@
 
 use std::{fmt, net::SocketAddr};
 
-use crate::platform::Instant;
+use crate::{
+    platform::Instant,
+    status::{OneLine, Status},
+};
 
 /// State of a channel. See [`Channel::state`](crate::Channel::state).
 ///
@@ -40,6 +43,13 @@ impl ChannelState {
     #[must_use]
     pub const fn is_connected(&self) -> bool {
         matches!(self, Self::Connected { .. })
+    }
+}
+
+impl Status {
+    /// Returns the state of a channel that has failed for this reason.
+    pub(crate) fn to_state(&self) -> ChannelState {
+        ChannelState::Failed(OneLine(self.message()).to_string())
     }
 }
 

@@ -6,7 +6,7 @@
 //! - Operators and nodes have reserves beyond the limit, as described in [`Standing`].
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicUsize, Ordering},
 };
 
@@ -17,9 +17,10 @@ use crate::call::Standing;
 /// A limit that the peers of a server share, for example on its calls or on a part of its memory.
 #[derive(Debug)]
 pub(crate) struct Quota {
-    limit: usize,
+    pub(super) limit: usize,
     /// Size of each of the two reserves.
     reserve: usize,
+    critical: OnceLock<Arc<Self>>,
     used: AtomicUsize,
 }
 
@@ -32,14 +33,18 @@ impl Quota {
         Arc::new(Self {
             limit,
             reserve: (limit / RESERVE).max(min_reserve),
+            critical: OnceLock::new(),
             used: AtomicUsize::new(0),
         })
     }
 
-    /// Creates the reserve for calls with critical priority. Peers of all standings share it once this quota refuses them. It is as large
+    /// Returns the reserve for calls with critical priority. Peers of all standings share it once this quota refuses them. It is as large
     /// as each of the other reserves.
     pub(crate) fn for_critical_calls(&self) -> Arc<Self> {
-        Self::new(self.reserve, self.reserve)
+        Arc::clone(
+            self.critical
+                .get_or_init(|| Self::new(self.reserve, self.reserve)),
+        )
     }
 
     /// Opens the account of a peer. All connections of the peer must share it.

@@ -7,10 +7,9 @@ use std::{
 
 use tokio::sync::oneshot;
 
-use super::group::ClientGroup;
-use crate::{
+use super::{
+    group::ClientGroup,
     quota::{Account, Quota},
-    transport::grpc::config::MIN_RESERVED_CONNECTIONS,
 };
 
 /// A semaphore with a maximum number of permits in total and for each group.
@@ -28,14 +27,9 @@ impl FairSemaphore {
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
-            quota: Quota::new(max, MIN_RESERVED_CONNECTIONS),
+            quota: Quota::new(max, 0),
             state: Mutex::default(),
         })
-    }
-
-    /// Returns the quota to which the accounts in [`acquire`](Self::acquire) belong.
-    pub(crate) const fn quota(&self) -> &Arc<Quota> {
-        &self.quota
     }
 
     /// Waits for a permit of a group that may have at most `max` permits. The permit is charged to `account`, or to a new account without a

@@ -1,0 +1,107 @@
+//! [`Lifecycle`]: owns the [`Phase`] of a connection, and publishes its changes.
+
+use std::sync::{
+    Mutex,
+    atomic::{AtomicBool, Ordering},
+};
+
+use super::{
+    destination::Destination,
+    phase::Phase,
+    state::{ChannelState, NetworkPath},
+};
+use crate::{
+    platform::{Instant, lock},
+    status::Status,
+};
+
+/// State of one connection, on any transport. The transport reports, and all others read or wait.
+pub(crate) struct Lifecycle {
+    phase: Mutex<Phase>,
+    /// Written under the lock. It spares each call on a healthy connection that lock.
+    is_ready: AtomicBool,
+    since: Instant,
+    pub(crate) destination: Destination,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(destination: Destination) -> Self {
+        Self {
+            phase: Mutex::new(Phase::Dialling),
+            is_ready: AtomicBool::new(false),
+            since: Instant::now(),
+            destination,
+        }
+    }
+
+    /// Reports an observation, and returns whether it has changed the phase.
+    pub(crate) fn enter(&self, next: Phase) -> bool {
+        let mut phase = lock(&self.phase);
+        let has_changed = phase.enter(next);
+        self.is_ready
+            .store(matches!(*phase, Phase::Ready), Ordering::Release);
+        drop(phase);
+        if has_changed {
+            self.destination.publish(None);
+        }
+        has_changed
+    }
+
+    #[inline]
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::Acquire)
+    }
+
+    /// Returns the reason why the connection takes no new calls.
+    #[inline]
+    pub(crate) fn refusal(&self) -> Option<Status> {
+        self.reason(|it| matches!(it, Phase::Draining(_) | Phase::Closed(_)))
+    }
+
+    /// Returns the reason why the connection has ended.
+    #[inline]
+    pub(crate) fn end(&self) -> Option<Status> {
+        self.reason(|it| matches!(it, Phase::Closed(_)))
+    }
+
+    /// Waits until new calls should use another connection.
+    #[cfg(feature = "iroh")]
+    pub(crate) async fn unfit(&self) -> Status {
+        self.destination.until(|| self.reason(|_| true)).await
+    }
+
+    pub(crate) async fn retired(&self) -> Status {
+        self.destination.until(|| self.refusal()).await
+    }
+
+    pub(crate) async fn closed(&self) -> Status {
+        self.destination.until(|| self.end()).await
+    }
+
+    pub(crate) fn state(&self, path: NetworkPath) -> ChannelState {
+        match &*lock(&self.phase) {
+            Phase::Dialling => ChannelState::Connecting,
+            Phase::Ready => ChannelState::Connected {
+                since: self.since,
+                path,
+            },
+            Phase::Suspect(_) => ChannelState::Silent,
+            Phase::Draining(why) | Phase::Closed(why) => why.to_state(),
+        }
+    }
+
+    #[inline]
+    fn reason(&self, is_meant: fn(&Phase) -> bool) -> Option<Status> {
+        if self.is_ready() {
+            return None;
+        }
+        match &*lock(&self.phase) {
+            phase @ (Phase::Suspect(why) | Phase::Draining(why) | Phase::Closed(why))
+                if is_meant(phase) =>
+            {
+                Some(why.clone())
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! [`ServerId`]: tells a quorum that two addresses lead to the same server.
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::TryFutureExt as _;
+
+use crate::{
+    call::{Codec, Request, Response},
+    connection::{ChannelState, Destination},
+    dispatch::{BoxFuture, Channel, Dispatch},
+    method::ServiceDescriptor,
+    size_limits::SizeLimits,
+    status::Result,
+};
+
+/// Identity of a server on all its transports. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct ServerId(pub(super) Arc<OnceLock<String>>);
+
+impl ServerId {
+    /// Sets an identity that outlasts a restart. Otherwise the identity is random.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn set(&self, identity: impl ToString) {
+        self.0.get_or_init(|| identity.to_string());
+    }
+
+    /// Makes a call, and names the server in the response if the caller asks for it. A gateway keeps
+    /// the name of the server behind it.
+    #[inline]
+    pub(crate) fn answer<'a>(
+        this: Option<&Self>,
+        request: Request,
+        call: impl FnOnce(Request) -> BoxFuture<'a, Result<Response>>,
+    ) -> BoxFuture<'a, Result<Response>> {
+        let Some(this) =
+            this.filter(|_| !request.metadata.is_empty() && request.metadata.get(KEY).is_some())
+        else {
+            return call(request);
+        };
+        let identity = this
+            .0
+            .get_or_init(|| uuid::Uuid::new_v4().to_string())
+            .clone();
+        Box::pin(call(request).map_ok(|mut response| {
+            if response.metadata.get(KEY).is_none_or(|it| it == QUESTION) {
+                response.metadata.set(KEY, identity.into());
+            }
+            response
+        }))
+    }
+}
+
+/// A channel that learns the identity of its server from the first response.
+pub(super) struct Asking(pub(super) Channel, pub(super) ServerId);
+
+impl Dispatch for Asking {
+    async fn dispatch(&self, mut request: Request) -> Result<Response> {
+        request.metadata.set(KEY, QUESTION.into());
+        let mut response = self.0.dispatch(request).await?;
+        if let Some(identity) = response.metadata.get(KEY).filter(|it| *it != QUESTION) {
+            self.1.0.get_or_init(|| identity.to_owned());
+        }
+        response.metadata.remove(KEY);
+        Ok(response)
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        self.0.codec(service)
+    }
+
+    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
+        self.0.close_channel()
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.0.state()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.0.destination()
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        self.0.size_limits()
+    }
+}
+
+/// Key of the question and of the answer in the metadata.
+const KEY: &str = "blixard-server-id";
+const QUESTION: &str = "?";

@@ -1,0 +1,82 @@
+//! [`Outlier`]: decides whether balancing avoids an address, after gRFC A17 and A50.
+
+use std::time::Duration;
+
+use crate::{backoff::Backoff, code::Code, platform::Instant, status::Status};
+
+/// Recent results on one connection. A member that fails at once is never busy, and would otherwise
+/// attract most calls.
+#[derive(Debug, Default)]
+pub(super) struct Outlier {
+    /// Each failure adds [`FAILURE`], and each success takes one away.
+    score: u32,
+    /// Number of ejections since the score was zero.
+    ejections: u32,
+    /// Time of the next trial call, while the address is ejected.
+    until: Option<Instant>,
+    /// Whether a call has begun since the ejection. The success of an earlier call proves nothing.
+    is_on_trial: bool,
+    is_not_serving: bool,
+}
+
+impl Outlier {
+    /// Returns whether a status blames the server. All others are answers of the application.
+    pub(super) fn is_failure(status: &Status) -> bool {
+        match status.code() {
+            Code::Unavailable => !status.is_wrong_codec(),
+            Code::ResourceExhausted => !status.was_accepted(),
+            code => matches!(code, Code::Internal | Code::Unknown | Code::DataLoss),
+        }
+    }
+
+    pub(super) fn is_avoided(&self, now: Instant) -> bool {
+        self.is_not_serving || self.until > Some(now)
+    }
+
+    /// Records the beginning of a call. An ejected address gets one call for each period.
+    #[inline]
+    pub(super) fn begin(&mut self, now: impl FnOnce() -> Instant) {
+        if let Some(until) = self.until {
+            self.is_on_trial = true;
+            let now = now();
+            if now >= until {
+                self.eject(now);
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn end(&mut self, has_failed: bool, now: impl FnOnce() -> Instant) {
+        if has_failed {
+            (self.score, self.is_on_trial) = ((self.score + FAILURE).min(EJECTED), false);
+            if self.score == EJECTED && self.until.is_none() {
+                self.eject(now());
+            }
+        } else if self.score > 0 && (self.until.is_none() || self.is_on_trial) {
+            (self.score, self.until) = (self.score - 1, None);
+            self.ejections *= u32::from(self.score > 0);
+        }
+    }
+
+    /// Records the answer to a health check. A server that has recovered begins anew.
+    pub(super) fn reported(&mut self, is_serving: bool) {
+        if self.is_not_serving && is_serving {
+            *self = Self::default();
+        }
+        self.is_not_serving = !is_serving;
+    }
+
+    fn eject(&mut self, now: Instant) {
+        self.ejections = self.ejections.saturating_add(1);
+        self.until = Some(now + EJECTION.delay(self.ejections, u64::MAX));
+    }
+}
+
+/// Three failures in a row eject an address, and so does a lasting rate of more than one in five.
+const FAILURE: u32 = 4;
+const EJECTED: u32 = 3 * FAILURE;
+
+const EJECTION: Backoff = Backoff {
+    first: Duration::from_secs(3),
+    longest: Duration::from_secs(30),
+};
