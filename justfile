@@ -104,7 +104,11 @@ repairs COUNT="100" FIRST="1":
 upgrade RELEASED="aaa05ce":
     bash .ci/check upgrade-{{RELEASED}}
 
-# Applies known bugs of Raft transports, each of which a test must find. It patches the work tree. `just mutants any_stream_wins` applies one.
+# Runs generated scenarios in the simulation. `just simulate 4711` prints the timeline of one seed.
+simulate SEEDS="0..100000":
+    SEEDS={{SEEDS}} bash .ci/check long-simulation
+
+# Applies known bugs of connections and Raft, each of which a test must find. It patches the work tree. `just mutants any_stream_wins` applies one.
 mutants *NAMES:
     tests/mutants/run {{NAMES}}
 

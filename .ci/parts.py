@@ -23,7 +23,7 @@ SKIPPED = 77
 MUTANT = "target/mutant.patch"
 # Variables that shorten a check, or make it accept any result.
 WEAKENING = [
-    *("NETWORK_TESTS", "RAFT_FAULTS", "RAFT_ROUNDS", "SCHEDULE_SEEDS"),
+    *("NETWORK_TESTS", "RAFT_FAULTS", "RAFT_ROUNDS", "SCHEDULE_SEEDS", "SEEDS"),
     *("TRYBUILD", "UPDATE_COUNTS", "UPDATE_PROTO", "UPDATE_SNAPSHOTS"),
 ]
 # Number of lines that are shown of a failed part.

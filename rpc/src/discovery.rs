@@ -21,10 +21,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     connection::Events,
-    explain::warn,
     observe::LogLimiter,
     server::Router,
     status::{Result, Status},
+    text::warn,
     transport::iroh::IrohPeer,
 };
 

@@ -149,18 +149,10 @@ pub mod wire;
     allow(unused, reason = "each transport uses a part")
 )]
 mod admission;
-mod block_on;
 mod connection;
-mod explain;
-#[cfg(any(feature = "iroh", all(feature = "config", feature = "grpc-tls")))]
-mod key_file;
-mod one_line;
-mod padded;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-mod proxy;
 mod relay;
-mod retry;
 mod size_limits;
+mod text;
 
 #[cfg(test)]
 mod fixture;
@@ -170,7 +162,6 @@ pub use blixard_rpc_macros::RpcError;
 #[doc = include_str!("../docs/iroh_service.md")]
 pub use blixard_rpc_macros::iroh_service;
 pub use blixard_rpc_macros::{Message, message};
-pub use block_on::block_on;
 pub use call::{Context, Peer, Streaming};
 pub use client::{CallOptions, ResponseMetadata};
 pub use code::Code;
@@ -178,6 +169,7 @@ pub use dispatch::{Channel, Connect, Dispatch, Layer};
 pub use message::Message;
 pub use metadata::Metadata;
 pub use method::Priority;
+pub use platform::block_on;
 pub use pool::{Pool, PoolConfig, PooledChannel};
 #[cfg(feature = "json")]
 #[doc(inline)]

@@ -4,7 +4,7 @@ use std::{error::Error as StdError, fmt, sync::Arc};
 
 use bytes::Bytes;
 
-pub use crate::one_line::OneLine;
+pub use crate::text::OneLine;
 use crate::{code::Code, metadata::Metadata};
 
 /// The result of a call. The error type is [`Status`] by default.

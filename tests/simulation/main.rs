@@ -1,4 +1,4 @@
-//! Generated scenarios in the deterministic simulation. `docs/TESTING.md` lists the invariants.
+//! Generated scenarios in the deterministic simulation. `docs/CONNECTIONS.md` lists the invariants.
 //!
 //! `SEEDS=0..100000` selects other seeds, and `SEEDS=7` prints the timeline of one.
 #![allow(

@@ -164,3 +164,28 @@ fn errors_panics_and_hangs_fail_the_test() {
         );
     }
 }
+
+/// With `--release --nocapture`, this measures the speed of the simulation.
+#[test]
+fn a_hub_calls_ten_agents_for_a_minute() {
+    let began = std::time::Instant::now();
+    simulate(1, async |sim| {
+        let (hub, mut agents) = (serve(EchoServer::new(Mirror)).spawn().await?, Vec::new());
+        for number in 0..10 {
+            let agent = EchoClient::connect(hub.ticket()).offer(EchoServer::new(Mirror));
+            agents.push(sim.host(&format!("agent{number}")).run(agent).await?);
+        }
+        for _ in 0..60 {
+            hub.peers()
+                .call_all(async |to| EchoClient::new(to).echo(Bytes::new()).await)
+                .quorum(10)
+                .await?;
+            for agent in &agents {
+                assert_eq!(agent.echo("up".into()).await?, "up");
+            }
+            sleep(SECOND).await;
+        }
+        Ok(())
+    });
+    println!("a simulated minute took {:?}", began.elapsed());
+}

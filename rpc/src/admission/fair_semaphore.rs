@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use tokio::sync::oneshot;
@@ -11,6 +11,7 @@ use super::{
     group::ClientGroup,
     quota::{Account, Quota},
 };
+use crate::platform::lock;
 
 /// A semaphore with a maximum number of permits in total and for each group.
 ///
@@ -77,7 +78,7 @@ impl FairSemaphore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 
@@ -299,7 +300,7 @@ mod tests {
     async fn nodes_get_permits_beyond_the_maximum() {
         let semaphore = FairSemaphore::new(8);
         let acquire = |of, standing| {
-            let account = Arc::new(semaphore.quota().account(Some(standing)));
+            let account = Arc::new(semaphore.quota.account(Some(standing)));
             let semaphore = Arc::clone(&semaphore);
             Box::pin(async move { semaphore.acquire(group(of), 99, Some(account)).await })
         };

@@ -5,7 +5,7 @@ use std::{
     borrow::Cow,
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use crate::{
     metadata::{InvalidMetadata, Metadata},
     method::Priority,
     platform::Instant,
+    platform::lock,
 };
 
 /// Context of a call: the peer, the deadline, the metadata of the request, and whether the caller still waits. The context also collects
@@ -320,10 +321,6 @@ impl fmt::Debug for Context {
             .field("deadline", &self.0.deadline)
             .finish_non_exhaustive()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Recognises a [`Context`] that was imported under another name, which a macro cannot do.

@@ -6,7 +6,7 @@ use std::{
     mem,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{Batch, Body, BodyStream};
+use crate::platform::lock;
 use crate::status::{Result, Status};
 
 /// Maximum number of request bytes kept for one call. The first message is kept whatever its size.
@@ -211,10 +212,6 @@ impl BodyStream for Rewound {
             None => this.rest.poll_batch(cx),
         }
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -13,10 +13,13 @@ use std::{
     time::Duration,
 };
 
-use super::{Request, Response, Wait, kept::Kept};
+use super::{
+    Request, Response, Wait,
+    kept::Kept,
+    retry::{Pushback, is_in_time},
+};
 use crate::{
     platform::{sleep, sleep_until},
-    retry::{Pushback, is_in_time},
     status::{Result, Status},
 };
 

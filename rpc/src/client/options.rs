@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -14,6 +14,7 @@ use crate::{
     metadata::{InvalidMetadata, Metadata},
     method::{MethodDescriptor, Priority},
     observe::names::{TRACEPARENT, TRACESTATE},
+    platform::lock,
     status::{Result, Status},
 };
 use crate::{platform::Instant, size_limits::SizeLimits};
@@ -327,7 +328,7 @@ impl ResponseMetadata {
 
     fn lock(&self) -> MutexGuard<'_, Blocks> {
         // The two fields are assigned independently, so a panic between the assignments leaves valid metadata.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

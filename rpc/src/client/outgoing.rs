@@ -3,7 +3,7 @@
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context as TaskContext, Poll, Waker},
@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use crate::{
     call::{Batch, BodyStream, CallError, Encoded, catch},
+    platform::lock,
     status::{Result, Status},
 };
 
@@ -106,7 +107,7 @@ impl Progress {
     /// caller that also checks [`has_been_idle`](Self::has_been_idle) must do so after this method: `note_idle` sets the flag before it
     /// takes the lock, so that the caller either sees the flag or has already registered the waker that `note_idle` wakes.
     pub(super) fn poll_failure(&self, cx: &mut TaskContext<'_>) -> Poll<Status> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if let Some(status) = state.failure.take() {
             return Poll::Ready(status);
         }
@@ -122,16 +123,12 @@ impl Progress {
 
     fn update(&self, change: impl FnOnce(&mut State)) {
         let waker = {
-            let mut state = self.lock();
+            let mut state = lock(&self.state);
             change(&mut state);
             state.waker.take()
         };
         if let Some(waker) = waker {
             waker.wake();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,7 +9,7 @@ use std::{
     mem,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -23,6 +23,7 @@ use crate::{
     admission::Accounts,
     admission::{Account, Charge, Exceeded},
     observe::LogLimiter,
+    platform::lock,
     status::Status,
 };
 use crate::{
@@ -402,7 +403,7 @@ impl Peaks {
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<usize, Budget>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 }
 

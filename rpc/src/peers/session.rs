@@ -6,7 +6,7 @@ use std::{
     future::ready,
     mem,
     panic::RefUnwindSafe,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock, Mutex},
 };
 
 use crate::{
@@ -16,6 +16,7 @@ use crate::{
     connection::{Lifecycle, Phase},
     dispatch::{BoxFuture, Channel, Dispatch},
     method::ServiceDescriptor,
+    platform::lock,
     size_limits::SizeLimits,
     status::{OneLine, Result, Status},
 };
@@ -71,7 +72,7 @@ impl Session {
     /// Returns whether the connection is open and its peer offers services.
     #[must_use]
     pub fn is_callable(&self) -> bool {
-        self.lifecycle().is_ready() && self.lock().offer.is_some()
+        self.lifecycle().is_ready() && lock(&self.0.state).offer.is_some()
     }
 
     /// Returns a channel to the services that the peer offers on this connection.
@@ -85,7 +86,7 @@ impl Session {
 
     /// Keeps a value until the connection ends. It replaces an earlier value of the same type.
     pub fn set<T: Any + Send + Sync>(&self, value: T) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0.state);
         let replaced = state.take::<T>();
         if self.lifecycle().end().is_none() {
             state.values.push(Arc::new(value));
@@ -98,13 +99,17 @@ impl Session {
     /// Returns the value of this type.
     #[must_use]
     pub fn get<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
-        let value = self.lock().values.iter().find(|it| it.is::<T>()).cloned();
+        let value = lock(&self.0.state)
+            .values
+            .iter()
+            .find(|it| it.is::<T>())
+            .cloned();
         value?.downcast().ok()
     }
 
     /// Removes the value of this type, and returns it.
     pub fn remove<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
-        self.lock().take()
+        lock(&self.0.state).take()
     }
 
     /// Closes the connection. Over iroh, the peer learns the reason. It may connect again.
@@ -136,11 +141,11 @@ impl Session {
 
     /// Returns whether the same peer has offered its services on a newer connection.
     pub(crate) fn is_superseded(&self) -> bool {
-        self.lock().is_superseded
+        lock(&self.0.state).is_superseded
     }
 
     pub(super) fn supersede(&self) {
-        self.lock().is_superseded = true;
+        lock(&self.0.state).is_superseded = true;
     }
 
     /// Checks that the connection takes calls.
@@ -158,7 +163,7 @@ impl Session {
     }
 
     pub(super) fn begin(&self, offer: Option<Offer>, unlist: Option<Unlist>) -> bool {
-        let mut state = self.lock();
+        let mut state = lock(&self.0.state);
         let is_open = self.lifecycle().enter(Phase::Ready);
         if is_open {
             state.offer = offer.map(|it| Arc::new(LazyLock::new(it)));
@@ -170,7 +175,7 @@ impl Session {
     /// Ends the session. The first reason counts.
     pub(crate) fn end(&self, reason: Status) {
         let State { values, unlist, .. } = {
-            let mut state = self.lock();
+            let mut state = lock(&self.0.state);
             self.lifecycle().enter(Phase::Closed(reason.clone()));
             mem::take(&mut *state)
         };
@@ -182,7 +187,7 @@ impl Session {
 
     /// Returns the channel of the transport.
     pub(super) fn offered(&self) -> Result<Channel> {
-        let offer = self.lock().offer.clone();
+        let offer = lock(&self.0.state).offer.clone();
         self.check_open()?;
         if let Some(offer) = offer {
             return Ok(Channel::clone(&offer));
@@ -197,10 +202,6 @@ impl Session {
         };
         let message = format!("the peer {} cannot be called: {why}", self.peer());
         Err(Status::failed_precondition(message).with_not_accepted())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,10 +3,16 @@
 //! Both folders export the same names. Code that runs in a browser must use these names, because
 //! the timers and `spawn` of tokio compile for WebAssembly, and then panic. `.ci/browser` checks this.
 
+mod block_on;
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 mod browser;
+#[cfg(any(feature = "iroh", all(feature = "config", feature = "grpc-tls")))]
+pub(crate) mod key_file;
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
 mod native;
+mod padded;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+mod proxy;
 mod random;
 #[cfg(feature = "testing")]
 #[cfg_attr(
@@ -21,6 +27,8 @@ use browser as current;
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
 use native as current;
 
+pub use block_on::block_on;
+pub(crate) use block_on::shared_runtime;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use current::Signals;
 #[cfg(not(feature = "testing"))]
@@ -31,6 +39,9 @@ pub(crate) use current::{
     LookupStream, QuicInstant, bound_sockets, is_dns_error, relay_client, sendable, system_roots,
     with_sockets,
 };
+pub(crate) use padded::Padded;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub(crate) use proxy::Proxy;
 #[cfg(any(test, feature = "testing-browser"))]
 pub(crate) use random::SplitMix64;
 pub(crate) use random::random_u64;

@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::ready,
     panic::{RefUnwindSafe, UnwindSafe},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering},
+    sync::{Arc, Mutex, Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -23,6 +23,7 @@ use crate::{
     connection::Destination,
     dispatch::{BoxFuture, Connect, Dispatch},
     method::ServiceDescriptor,
+    platform::lock,
     status::{Result, Status},
 };
 
@@ -120,7 +121,7 @@ impl<C: Connect> Pool<C> {
     /// Returns the channel to `peer`. The channel connects when it is first called.
     #[must_use]
     pub fn channel(&self, peer: C::Peer) -> PooledChannel<C> {
-        let mut targets = self.inner.lock();
+        let mut targets = lock(&self.inner.targets);
         if !targets.contains_key(&peer) {
             let mut room = 0..self.inner.config.max_connections;
             let mut unflushed =
@@ -171,7 +172,7 @@ impl<C: Connect> Pool<C> {
 
     /// Removes the connections to `peer` from the pool. Calls in flight complete, and the next call opens a new connection.
     pub fn disconnect(&self, peer: &C::Peer) {
-        let target = self.inner.lock().get(peer).cloned();
+        let target = lock(&self.inner.targets).get(peer).cloned();
         if let Some(target) = target {
             target.evict();
         }
@@ -208,15 +209,11 @@ impl<C: Connect> Inner<C> {
 
     /// Returns the entries of all targets.
     fn entries(&self) -> Vec<Arc<Entry<C>>> {
-        let targets = self.lock();
+        let targets = lock(&self.targets);
         targets
             .values()
             .flat_map(|target| target.all_entries())
             .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<C::Peer, Arc<Target<C>>>> {
-        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -23,11 +23,12 @@ use crate::{
     connection::ChannelState,
     connection::{Destination, NetworkPath},
     dispatch::{Connect, Dispatch as _},
-    explain::no_answer,
     platform::after,
+    platform::lock,
     platform::random_u64,
     platform::{Instant, sleep, sleep_until, spawn, timeout},
     status::{OneLine, Result, Status},
+    text::no_answer,
 };
 
 pub(super) struct Entry<C: Connect> {
@@ -297,7 +298,7 @@ impl<C: Connect> Entry<C> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State<C::Connection>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn lease(self: &Arc<Self>, attempt: u64, connection: C::Connection) -> Lease<C> {

@@ -4,7 +4,7 @@ use std::{
     mem,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -15,6 +15,7 @@ use super::{
     entry::{Answer, Entry, Events, Lease},
 };
 use crate::{
+    call::Throttle,
     call::{Codec, Deliveries, Expiry, Method, Side, Wait},
     code::Code,
     connection::ChannelState,
@@ -22,8 +23,8 @@ use crate::{
     dispatch::{Connect, Dispatch},
     method::ServiceDescriptor,
     platform::after,
+    platform::lock,
     platform::random_u64,
-    retry::Throttle,
     status::{OneLine, Result, Status},
 };
 use crate::{
@@ -643,10 +644,6 @@ impl<C: Connect> Drop for FailOnDrop<C> {
             target.lookup_finished(Err(Status::internal("the look-up broke off")));
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

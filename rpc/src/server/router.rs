@@ -13,11 +13,11 @@ use crate::size_limits::SizeLimits;
 use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
-    explain::warn,
     metadata::HEALTH_PROBE,
     method::{MethodDescriptor, ServiceDescriptor},
     peers::{ConnectedPeers, ServerId, Session},
     status::Result,
+    text::warn,
 };
 
 /// Combines several services into one [`Dispatch`], which transports serve and clients can call in memory.

@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use iroh::SecretKey;
 
 use crate::{
-    key_file,
+    platform::key_file,
     platform::random_u64,
     status::{Result, Status},
 };

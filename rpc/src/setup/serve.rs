@@ -201,7 +201,7 @@ impl Serve {
             .unzip();
         #[cfg(all(feature = "iroh", feature = "grpc"))]
         if let Some(reason) = warning {
-            crate::explain::warn(&reason);
+            crate::text::warn(&reason);
         }
         let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
         let task = spawn(async move {

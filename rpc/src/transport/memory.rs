@@ -7,14 +7,14 @@ use std::{
     mem,
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll, Waker},
 };
 
 use bytes::Bytes;
 
 use super::oneway::OnewayCalls;
-use crate::{call::check_metadata, connection::Destination};
+use crate::{call::check_metadata, connection::Destination, platform::lock};
 use crate::{
     call::{Body, BodyStream, Codec, Extensions, Peer, Request, Response},
     connection::{ChannelState, NetworkPath},
@@ -452,8 +452,4 @@ impl BodyStream for Responses {
     fn trailers(mut self: Pin<&mut Self>) -> Metadata {
         self.body.take_trailers()
     }
-}
-
-fn lock(state: &Mutex<RequestState>) -> MutexGuard<'_, RequestState> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

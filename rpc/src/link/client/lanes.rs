@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -16,6 +16,7 @@ use crate::{
     link::{io::Link, lane::Wake, ping::put_client_hello},
     method::Priority,
     platform::Handle,
+    platform::lock,
 };
 
 /// Opens lanes on demand and chooses the lane of each call.
@@ -48,7 +49,7 @@ impl<L: Link> Default for PriorityLanes<L> {
 
 impl<L: Link> PriorityLanes<L> {
     fn open(&self) -> MutexGuard<'_, Vec<Arc<Lane<L>>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Mutex, PoisonError,
+        Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::{
     link::{ping::ping_number, silence::MAX_SILENCE},
+    platform::lock,
     wire::RequestId,
 };
 
@@ -132,17 +133,11 @@ impl Liveness {
     }
 
     pub(super) fn set_round_trip(&self, round_trip: Duration) {
-        *self
-            .round_trip
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(round_trip);
+        *lock(&self.round_trip) = Some(round_trip);
     }
 
     /// Returns the last round-trip time between the two applications.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        *self
-            .round_trip
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.round_trip)
     }
 }

@@ -1,7 +1,7 @@
 //! State of a client's connection, shared by its handles, its calls and its tasks.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
 
@@ -29,7 +29,8 @@ use crate::{
         silence::while_heard,
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
     },
-    padded::Padded,
+    platform::Padded,
+    platform::lock,
     status::{OneLine, Result, Status},
     wire::{Hello, MethodRef, RequestHead, WireError},
 };
@@ -112,7 +113,7 @@ impl<L: Link> State<L> {
     /// Creates the outbox of a new lane.
     pub(super) fn new_outbox(&self) -> Arc<LaneOutbox<L>> {
         let outbox = Outbox::new(self.budget.clone(), Calls::new(self.ids.for_lane()));
-        let mut outboxes = self.lock_outboxes();
+        let mut outboxes = lock(&self.outboxes);
         outboxes.retain(|outbox| outbox.strong_count() > 0);
         outboxes.push(Arc::downgrade(&outbox));
         outbox
@@ -120,12 +121,8 @@ impl<L: Link> State<L> {
 
     /// Returns the outboxes of all lanes that can have calls.
     pub(super) fn outboxes(&self) -> Vec<Arc<LaneOutbox<L>>> {
-        let outboxes = self.lock_outboxes();
+        let outboxes = lock(&self.outboxes);
         outboxes.iter().filter_map(Weak::upgrade).collect()
-    }
-
-    fn lock_outboxes(&self) -> MutexGuard<'_, Vec<Weak<LaneOutbox<L>>>> {
-        self.outboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether a call is in flight.

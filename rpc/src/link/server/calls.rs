@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap, hash_map::Entry},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -14,6 +14,7 @@ use tokio::task::AbortHandle;
 use crate::{
     admission::{Account, Accounts, Full, Rank},
     link::limits::DEFAULT_MAX_CALLS,
+    platform::lock,
     status::Status,
     wire::{RequestId, WireError},
 };
@@ -135,7 +136,7 @@ impl Calls {
 
     /// Returns the number of calls in flight. The lock orders this with the end of a call, so that a drain cannot miss the last one.
     pub(super) fn len(&self) -> usize {
-        self.lock().running.len()
+        lock(&self.table).running.len()
     }
 
     /// Checks the request id of a new call and returns the number of calls in flight.
@@ -146,7 +147,7 @@ impl Calls {
     pub(super) fn check_id(&self, id: RequestId) -> Result<usize, WireError> {
         // Handlers that do not wait never enter the table. It is empty while there are only such handlers, and then needs no lock.
         let calls = self.len.load(Ordering::Acquire);
-        if id.0 == [0; 16] || calls > 0 && self.lock().running.contains_key(&id) {
+        if id.0 == [0; 16] || calls > 0 && lock(&self.table).running.contains_key(&id) {
             return Err(WireError::RequestId);
         }
         Ok(calls)
@@ -195,7 +196,7 @@ impl Calls {
     /// # Errors
     /// The id is in use.
     pub(super) fn begin(&self, id: RequestId, place: Rank) -> Result<u64, WireError> {
-        let mut table = self.lock();
+        let mut table = lock(&self.table);
         let serial = table.next_serial;
         match table.running.entry(id) {
             Entry::Vacant(entry) => entry.insert(Running { serial, task: None }),
@@ -216,7 +217,7 @@ impl Calls {
 
     /// Sets the task of a call, so that [`cancel`](Self::cancel) can abort it.
     pub(super) fn set_task(&self, id: RequestId, serial: u64, task: AbortHandle) {
-        let mut table = self.lock();
+        let mut table = lock(&self.table);
         if table.is_closed {
             task.abort();
         } else if let Some(call) = table.running.get_mut(&id)
@@ -241,7 +242,7 @@ impl Calls {
         id: RequestId,
         condition: impl FnOnce(&Running) -> bool,
     ) -> Option<AbortHandle> {
-        let mut table = self.lock();
+        let mut table = lock(&self.table);
         let call = match table.running.entry(id) {
             Entry::Occupied(call) if condition(call.get()) => call.remove(),
             _ => return None,
@@ -256,7 +257,7 @@ impl Calls {
 
     /// Aborts the tasks of all calls at the end of the connection.
     pub(super) fn close(&self) {
-        let mut table = self.lock();
+        let mut table = lock(&self.table);
         // A lane that runs on another thread can still begin a call.
         table.is_closed = true;
         let tasks = BTreeMap::from_iter(
@@ -267,10 +268,6 @@ impl Calls {
         );
         drop(table);
         tasks.values().for_each(AbortHandle::abort);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,7 @@
 //! State of a server's connection, shared by the tasks of its streams.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError, Weak,
+    Arc, Mutex, MutexGuard, Weak,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -23,6 +23,7 @@ use crate::{
     },
     method::Priority,
     peers::Session,
+    platform::lock,
     status::{OneLine, Status},
     wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
 };
@@ -91,9 +92,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     }
 
     pub(super) fn direction(&self) -> MutexGuard<'_, Direction> {
-        self.direction
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.direction)
     }
 
     /// Returns whether this side has calls in flight to the client.
@@ -231,7 +230,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     /// # Errors
     /// The connection has [`MAX_LANES_PER_CONNECTION`] lanes already.
     pub(super) fn add_lane(&self, outbox: &Arc<Outbox>) -> Result<(), WireError> {
-        let mut lanes = self.lock_lanes();
+        let mut lanes = lock(&self.lanes);
         lanes.retain(|lane| lane.strong_count() > 0);
         if lanes.len() >= MAX_LANES_PER_CONNECTION {
             return Err(WireError::Unexpected(
@@ -244,7 +243,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     /// Returns the send queues of all open lanes.
     pub(super) fn lanes(&self) -> Vec<Arc<Outbox>> {
-        self.lock_lanes().iter().filter_map(Weak::upgrade).collect()
+        lock(&self.lanes).iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Refuses new calls and announces the shutdown to the client on all lanes.
@@ -287,10 +286,6 @@ impl<L: Link, D: Dispatch> State<L, D> {
     pub(super) fn break_protocol(&self, error: &WireError) {
         tracing::warn!(peer = %self.link.peer(), error = %OneLine(&error), "the peer broke the protocol: closing its connection");
         self.link.close(CloseCode::Protocol, &error.to_string());
-    }
-
-    fn lock_lanes(&self) -> MutexGuard<'_, Vec<Weak<Outbox>>> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

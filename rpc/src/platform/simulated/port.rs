@@ -15,8 +15,9 @@ use tokio::{sync::mpsc, time::sleep};
 
 use super::{
     wire::{Ended, Frame, Pipe, Protocol, Socket, State, TCP_STREAM, Wire},
-    world::{Process, World, lock},
+    world::{Process, World},
 };
+use crate::platform::lock;
 
 /// The ports and connections of a simulation.
 #[derive(Default)]

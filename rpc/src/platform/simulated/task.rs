@@ -14,7 +14,8 @@ use tokio::{
     task::{self, AbortHandle, JoinHandle},
 };
 
-use super::world::{Process, Task, lock};
+use super::world::{Process, Task};
+use crate::platform::lock;
 
 #[track_caller]
 pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(future: F) -> JoinHandle<F::Output> {

@@ -17,7 +17,8 @@ use std::{
 use bytes::Bytes;
 use tokio::{sync::Notify, time::Instant};
 
-use super::world::{Process, lock};
+use super::world::Process;
+use crate::platform::lock;
 use crate::platform::random_u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,7 +9,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Wake, Waker},
@@ -22,6 +22,7 @@ use tokio::{
     time::{Instant, Sleep},
 };
 
+use crate::platform::lock;
 use crate::platform::random_u64;
 
 /// State of a simulation. Only one thread uses it; the locks make its handles `Send`.
@@ -302,8 +303,4 @@ impl Wake for Task {
             world.driver.wake();
         }
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@ use super::grpc::{Compression, GrpcLimits, GrpcSettings, TlsSettings, WebOrigins
 use super::settings::{IrohSettings, Relays};
 use super::{error::ConfigError, settings::RunnerConfig};
 #[cfg(any(feature = "iroh", feature = "grpc-tls"))]
-use crate::key_file;
+use crate::platform::key_file;
 use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcConfig, GrpcServer, KeepAlive, bind};

@@ -20,6 +20,7 @@ use super::{
 use crate::{
     call::{Method, Recall, Request, Response},
     dispatch::Dispatch,
+    platform::lock,
     platform::random_u64,
     platform::{Instant, timeout_at},
     runner::{Migration, Prefer, Transport},
@@ -355,7 +356,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Routing> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -19,8 +19,8 @@ use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::GrpcConnector;
 use crate::{
-    block_on::shared_runtime,
     dispatch::{BoxFuture, Channel, Connect},
+    platform::shared_runtime,
     pool::{Pool, PoolConfig, RESTART_TIME},
     runner::{DualChannel, Prefer},
     status::{Result, Status},

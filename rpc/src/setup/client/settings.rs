@@ -197,7 +197,7 @@ impl Settings {
     pub(super) fn grpc_connector(&self, peer: &GrpcPeer) -> Result<GrpcConnector> {
         #[cfg(feature = "iroh")]
         if self.has_offer() && self.other.is_none() {
-            crate::explain::warn(&format!(
+            crate::text::warn(&format!(
                 "{peer} cannot call the offered services over gRPC; connect with its ticket"
             ));
         }

@@ -22,9 +22,10 @@ use super::{
     server::{MessageOptions, ServerState, open_http2, serve_http2},
 };
 use crate::{
-    block_on::block_on,
     call::{BodyStream, Method, Peer},
     metadata::Metadata,
+    platform::block_on,
+    platform::lock,
     server::Router,
     status::{Result, Status},
 };
@@ -204,7 +205,7 @@ impl AsyncWrite for Wire {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sent = lock(&self.sent);
         sent.extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }

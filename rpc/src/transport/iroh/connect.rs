@@ -22,11 +22,11 @@ use super::{
 };
 use crate::{
     dispatch::Connect,
-    explain::no_answer,
     link::{CloseCode, Connection, LivenessConfig},
     platform::{Instant, sleep, timeout},
     size_limits::SizeLimits,
     status::{Result, Status},
+    text::no_answer,
 };
 
 /// Default time for dialling a peer. It is extended if the connection to a relay takes long.

@@ -16,11 +16,11 @@ use super::{
     congestion::{Congestion, Distance, Factory},
 };
 use crate::{
-    explain::warn,
     link::LivenessConfig,
+    platform::Proxy,
     platform::{IS_BROWSER, LookupStream, system_roots},
-    proxy::Proxy,
     status::{Result, Status},
+    text::warn,
 };
 
 /// Settings for networks with NAT, distance and loss. Pass them to `serve(..).network(..)` or

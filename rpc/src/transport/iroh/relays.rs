@@ -15,10 +15,10 @@ use tokio::sync::oneshot;
 
 use super::network::NetworkConfig;
 use crate::{
-    explain::warn,
+    platform::Proxy,
     platform::{IS_BROWSER, is_dns_error, relay_client, sendable, sleep, spawn, timeout},
-    proxy::Proxy,
     status::{OneLine, Result, Status},
+    text::warn,
 };
 
 /// Maximum time for which a starting server waits for a relay.

@@ -28,7 +28,6 @@ use super::{
 use crate::{
     call::Peer,
     connection::NetworkPath,
-    explain::no_answer,
     link::{
         Broken, CloseCode, Connection, Link, LivenessConfig, Packets, RecvHalf, SendHalf,
         StreamCode,
@@ -41,6 +40,7 @@ use crate::{
         sleep, spawn, timeout,
     },
     status::{Result, Status},
+    text::no_answer,
 };
 
 /// Dials peers with the timeouts of [`IrohConnector`](super::IrohConnector).

@@ -32,9 +32,9 @@ use crate::transport::grpc::tls::{ClientTls, is_certificate_refusal};
 use crate::{
     call::KeyId,
     dispatch::{BoxFuture, Connect},
-    explain::no_answer,
-    proxy::Proxy,
+    platform::Proxy,
     status::{Result, Status},
+    text::no_answer,
     transport::grpc::{config::KeepAlive, http2::PingRules, protocol::encoding::Encoding},
 };
 #[cfg(feature = "testing")]
@@ -388,9 +388,8 @@ impl GrpcConnector {
                 GrpcConnection::open(stream, settings, self.ping_rules.clone()).await
             };
             return opened.await.inspect_err(|error| {
-                let message = error.to_string();
-                if is_certificate_refusal(&message) {
-                    let _ = refusal.set(message);
+                if is_certificate_refusal(&**error) {
+                    let _ = refusal.set(error.to_string());
                 }
             });
         }

@@ -1,15 +1,10 @@
 //! [`Refusals`]: servers that were reached, but not called because of a certificate or a key.
 
-use std::{
-    collections::HashMap,
-    fmt::Display,
-    hash::Hash,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, fmt::Display, hash::Hash, sync::Mutex, time::Duration};
 
 use tokio::time::Instant;
 
+use crate::platform::lock;
 use crate::status::OneLine;
 
 /// Reasons why servers were not called, by server. Tasks that connect in the background report no errors, and the cause may be an attack, so
@@ -32,7 +27,7 @@ impl<S> Default for Refusals<S> {
 impl<S: Clone + Display + Eq + Hash> Refusals<S> {
     /// Records the result of an attempt to connect: the reason if a certificate or a key was refused, or `None`.
     pub(super) fn note(&self, server: &S, reason: Option<String>) {
-        let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = lock(&self.0);
         let Some(reason) = reason else {
             refusals.remove(server);
             return;
@@ -64,7 +59,7 @@ impl<S: Clone + Display + Eq + Hash> Refusals<S> {
 
     /// Returns the reason why the last attempt was refused, if it was.
     pub(super) fn of(&self, server: &S) -> Option<String> {
-        let refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusals = lock(&self.0);
         refusals.get(server).map(|it| it.reason.clone())
     }
 }

@@ -7,7 +7,7 @@ use tokio::{
     net::{TcpStream, lookup_host},
 };
 
-use crate::proxy::Proxy;
+use crate::platform::Proxy;
 
 /// Returns the addresses of the proxy.
 pub(super) async fn addresses(proxy: &Proxy) -> Result<Vec<SocketAddr>, String> {

@@ -12,7 +12,7 @@ use tokio::{
 
 #[cfg(target_os = "linux")]
 use crate::status::OneLine;
-use crate::{call::Peer, explain::not_bound};
+use crate::{call::Peer, text::not_bound};
 #[cfg(feature = "testing")]
 use crate::{platform::simulated::Listening, transport::grpc::socket::SimulatedTcp};
 

@@ -3,9 +3,10 @@
 use std::{
     fs,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
+use crate::platform::lock;
 use crate::status::Result;
 
 /// The TLS configuration for the current content of a file.
@@ -29,7 +30,7 @@ impl<C> AuthoritiesFile<C> {
     /// Returns the configuration if the file has ever changed. A new configuration resumes no sessions
     /// of the old one.
     pub(super) fn changed(&self, build: impl FnOnce(&[u8]) -> Result<C>) -> Option<Arc<C>> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = lock(&self.current);
         if let Ok(content) = fs::read(&self.path)
             && content != current.0
         {

@@ -5,7 +5,7 @@ use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use tokio_rustls::rustls::{
@@ -16,6 +16,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::{certified::certified, error::Side};
+use crate::platform::lock;
 use crate::status::{OneLine, Result, Status};
 
 /// Certificate and key in files. Each handshake reads the files, which takes microseconds, and parses them again after a change.
@@ -63,7 +64,7 @@ impl CertificateFiles {
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
-        let lock = || self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || lock(&self.current);
         if !self.are_regular {
             return Arc::clone(&lock().certified);
         }

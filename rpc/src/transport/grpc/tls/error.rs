@@ -69,7 +69,22 @@ impl TlsError {
             return error;
         };
         let message = explanation(side, &source);
-        io::Error::new(error.kind(), Self { message, source })
+        let kind = match &source {
+            Error::InvalidCertificate(_)
+            | Error::AlertReceived(
+                AlertDescription::CertificateRequired
+                | AlertDescription::NoCertificate
+                | AlertDescription::UnknownCA
+                | AlertDescription::CertificateExpired
+                | AlertDescription::BadCertificate
+                | AlertDescription::UnsupportedCertificate
+                | AlertDescription::CertificateRevoked
+                | AlertDescription::CertificateUnknown
+                | AlertDescription::AccessDenied,
+            ) => io::ErrorKind::PermissionDenied,
+            _ => error.kind(),
+        };
+        io::Error::new(kind, Self { message, source })
     }
 }
 
@@ -202,9 +217,12 @@ pub(crate) fn refused(owner: Side, error: &CertificateError) -> String {
 
 /// Returns whether a connection has failed because one side refuses the certificate of the other.
 ///
-/// The text decides, because `h2` keeps only the text of errors of its connection. All explanations in this file contain it.
-pub(crate) fn is_certificate_refusal(message: &str) -> bool {
-    message.contains("the certificate of the ") || message.contains("a certificate of the client")
+/// The kind decides, because `h2` drops the source of the errors of its connection.
+pub(crate) fn is_certificate_refusal(error: &(dyn StdError + 'static)) -> bool {
+    let of_socket = error
+        .downcast_ref()
+        .or_else(|| error.downcast_ref::<h2::Error>()?.get_io());
+    of_socket.is_some_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
 }
 
 /// Returns the time between two instants in the largest suitable unit.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{one_line::OneLine, platform::print_warning};
+use super::one_line::OneLine;
+use crate::platform::print_warning;
 
 /// Describes a peer that has not answered in time.
 pub(crate) fn no_answer(limit: Duration) -> String {
