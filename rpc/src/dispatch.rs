@@ -287,7 +287,8 @@ impl Channel {
     ///
     /// # Errors
     /// Fails if one-way calls have failed since the last flush of this channel or its clones, with their
-    /// number and the last status.
+    /// number and the last status. A new handle begins at the last flush of any handle, so tasks that flush
+    /// independently should keep their channels.
     ///
     /// # Cancel safety
     /// If the future is dropped, the calls continue, and the next flush reports their failures.

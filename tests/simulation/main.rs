@@ -12,6 +12,7 @@ mod calls;
 mod ledger;
 mod network;
 mod nodes;
+mod rules;
 mod scenario;
 mod service;
 

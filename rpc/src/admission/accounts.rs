@@ -35,8 +35,6 @@ pub(crate) struct Accounts {
     /// Whether the latest connection of the client has found no place.
     pub(super) is_crowded: AtomicBool,
     pub(crate) on_crowded: Notify,
-    /// Notified when a new connection of the client offers services.
-    pub(crate) on_offer: Notify,
 }
 
 /// The quota in which a call has its place.
@@ -73,7 +71,6 @@ impl Accounts {
             unread_bytes: Arc::new(quotas.unread_bytes.account(standing)),
             is_crowded: AtomicBool::new(false),
             on_crowded: Notify::new(),
-            on_offer: Notify::new(),
         })
     }
 

@@ -110,7 +110,15 @@ impl Delivery {
             // The timer belongs to the runtime of the task. The caller may have none.
             let result = async {
                 let mut expiry = Expiry::new(method.clone(), Side::Client, deadline, None)?;
-                expiry.run(pin!(call)).await
+                // The place in the backlog is free as soon as a transport takes the call.
+if let Some(backlog) = backlog.filter(|it| it.is_entered) {
+                    tokio::select! {
+                        biased;
+                        () = this.on_queued.notified() => backlog.destination.account().is_stalled = false,
+                        result = expiry.run(call.as_mut()) => return result,
+                    }
+}
+expiry.run(pin!(call)).await
             };
             if let Err(status) = result.await {
                 if status.was_accepted() {
@@ -120,7 +128,6 @@ impl Delivery {
                 }
                 claim.delivery.fail(status);
             }
-            drop(backlog);
             claim.end();
         });
         Ok(queued())
@@ -150,6 +157,11 @@ impl Delivery {
             handles.push(Arc::clone(deliveries));
             deliveries.destination().begin(&mut lock(&self.entries));
         }
+    }
+
+    /// Enters a balanced one-way call at the member that carries it.
+    pub(crate) fn passes(request: &Request, member: &Destination) {
+        Self::of(request).inspect(|it| member.begin(&mut lock(&it.entries)));
     }
 
     pub(crate) fn fail(&self, status: Status) {
@@ -220,7 +232,8 @@ impl Backlog {
         else {
             return Ok(None);
         };
-        if destination.account().backlog_bytes >= MAX_BACKLOG_BYTES {
+        let account = destination.account();
+        if account.is_stalled && account.backlog_bytes >= MAX_BACKLOG_BYTES {
             return Err(Status::resource_exhausted(format!(
 "the peer takes no calls, and {MAX_BACKLOG_BYTES} bytes of one-way calls wait for it (`MAX_BACKLOG_BYTES`): wait for them with `flush`")).with_not_accepted());
         }
@@ -234,10 +247,12 @@ impl Backlog {
 
     /// Resolves when the caller may leave. A stalled peer delays its callers only once.
     async fn enter(&mut self) -> Handle {
-        if self.destination.account().backlog_bytes == 0 {
+        if !self.destination.account().is_stalled {
             sleep(STALLED_AFTER).await;
         }
-        self.destination.account().backlog_bytes += self.bytes;
+        let mut account = self.destination.account();
+        account.backlog_bytes += self.bytes;
+        account.is_stalled = true;
         self.is_entered = true;
         Handle::current()
     }
@@ -246,7 +261,9 @@ impl Backlog {
 impl Drop for Backlog {
     fn drop(&mut self) {
         if self.is_entered {
-            self.destination.account().backlog_bytes -= self.bytes;
+            let mut account = self.destination.account();
+            account.backlog_bytes -= self.bytes;
+            account.is_stalled &= account.backlog_bytes > 0;
         }
     }
 }

@@ -33,6 +33,8 @@ impl Shutdown {
 pub(crate) struct Subscribed(pub(crate) std::sync::Arc<std::sync::OnceLock<Shutdown>>);
 
 impl Subscribed {
+    pub(crate) const GRACE: std::time::Duration = std::time::Duration::from_secs(1);
+
     /// Resolves when a subscriber has had time to take the end of its stream. It can resume elsewhere,
     /// while all other clients wait for the restart.
     pub(crate) async fn overdue(&self) {
@@ -42,7 +44,7 @@ impl Subscribed {
         // Boxed, so that other streams do not keep this memory.
         Box::pin(async {
             shutdown.clone().begun().await;
-            sleep(GRACE / 5).await;
+            sleep(Self::GRACE).await;
         })
         .await;
     }

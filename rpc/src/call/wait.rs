@@ -15,7 +15,7 @@ pub(crate) enum Wait {
 }
 
 impl Wait {
-    /// Interval in which a waiting call looks for a connection.
+    /// Minimum time between two attempts of a waiting call.
     pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
     /// Maximum back-off between attempts to connect while a call waits. A longer one could pass the

@@ -69,6 +69,7 @@ impl<C: Dispatch> Client<C> {
     /// # Errors
     /// Returns the errors of [`flush`](Self::flush). The channel is closed in any case.
     pub async fn close(&self) -> Result<()> {
+        self.deliveries().destination().begin_close();
         let flushed = self.flush().await;
         let closed = self.channel.close_channel().await;
         // Clones may have made further calls meanwhile.

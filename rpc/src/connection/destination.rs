@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::stream;
+use futures_util::{future::select_all, stream};
 use tokio::sync::Notify;
 
 use super::{events::Events, state::ChannelState};
@@ -32,6 +32,7 @@ struct Node {
     account: Mutex<Account>,
     settled: Notify,
     changed: Notify,
+    closing: Notify,
     subscribers: Mutex<Vec<Weak<Node>>>,
     /// New connections that a reader of [`Destination::states`] has not seen.
     unread: Option<Mutex<VecDeque<ChannelState>>>,
@@ -49,6 +50,8 @@ pub(crate) struct Account {
     pub(super) last_failure: Option<Status>,
     /// Size of the calls that their callers have left before a transport took them.
     pub(crate) backlog_bytes: usize,
+    /// Whether the transport has taken none of those calls since the last one began to wait.
+    pub(crate) is_stalled: bool,
 }
 
 impl Destination {
@@ -92,6 +95,24 @@ impl Destination {
             .iter()
             .filter_map(Weak::upgrade)
             .for_each(|it| Self(it).publish(opened));
+    }
+
+    pub(crate) fn begin_close(&self) {
+        self.0.closing.notify_waiters();
+        self.publish(None);
+    }
+
+    /// Resolves when a channel to this destination, or to a larger one, begins to close.
+    pub(crate) async fn closing(&self) {
+        select_all(
+            self.with_parents()
+                .map(|it| Box::pin(it.0.closing.notified())),
+        )
+        .await;
+    }
+
+    fn with_parents(&self) -> impl Iterator<Item = &Self> {
+        iter::successors(Some(self), |it| it.0.parent.get())
     }
 
     pub(crate) fn changed(&self) -> &Notify {
@@ -172,7 +193,7 @@ impl Destination {
 
     /// Enters a one-way call here and in all larger destinations, unless `entries` has them.
     pub(crate) fn begin(&self, entries: &mut Vec<(Self, u64)>) {
-        for this in iter::successors(Some(self), |it| it.0.parent.get()) {
+        for this in self.with_parents() {
             if !entries
                 .iter()
                 .any(|(known, _)| Arc::ptr_eq(&known.0, &this.0))

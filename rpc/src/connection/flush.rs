@@ -69,7 +69,7 @@ impl Deliveries {
     /// Refuses further calls, and waits for the others. A later flush reports their failures.
     pub(crate) async fn close(&self) {
         self.is_closed.store(true, Relaxed);
-        self.destination().publish(None);
+        self.destination().begin_close();
         self.destination().settled().await;
     }
 

@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, OnceLock};
 
-use futures_util::TryFutureExt as _;
+use futures_util::FutureExt as _;
 
 use crate::{
     call::{Codec, Request, Response},
     connection::{ChannelState, Destination},
     dispatch::{BoxFuture, Channel, Dispatch},
+    metadata::Metadata,
     method::ServiceDescriptor,
     size_limits::SizeLimits,
     status::Result,
@@ -19,7 +20,6 @@ pub(crate) struct ServerId(pub(super) Arc<OnceLock<String>>);
 
 impl ServerId {
     /// Sets an identity that outlasts a restart. Otherwise the identity is random.
-    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn set(&self, identity: impl ToString) {
         self.0.get_or_init(|| identity.to_string());
     }
@@ -41,11 +41,13 @@ impl ServerId {
             .0
             .get_or_init(|| uuid::Uuid::new_v4().to_string())
             .clone();
-        Box::pin(call(request).map_ok(|mut response| {
-            if response.metadata.get(KEY).is_none_or(|it| it == QUESTION) {
-                response.metadata.set(KEY, identity.into());
+        Box::pin(call(request).map(|mut result| {
+            if let Some(metadata) =
+                metadata_of(&mut result).filter(|it| it.get(KEY).is_none_or(|it| it == QUESTION))
+            {
+                metadata.set(KEY, identity.into());
             }
-            response
+            result
         }))
     }
 }
@@ -56,12 +58,15 @@ pub(super) struct Asking(pub(super) Channel, pub(super) ServerId);
 impl Dispatch for Asking {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         request.metadata.set(KEY, QUESTION.into());
-        let mut response = self.0.dispatch(request).await?;
-        if let Some(identity) = response.metadata.get(KEY).filter(|it| *it != QUESTION) {
-            self.1.0.get_or_init(|| identity.to_owned());
+        let mut result = self.0.dispatch(request).await;
+        if let Some(metadata) = metadata_of(&mut result) {
+            metadata
+                .get(KEY)
+                .filter(|it| *it != QUESTION)
+                .inspect(|it| self.1.set(it));
+            metadata.remove(KEY);
         }
-        response.metadata.remove(KEY);
-        Ok(response)
+        result
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
@@ -82,6 +87,14 @@ impl Dispatch for Asking {
 
     fn size_limits(&self) -> SizeLimits {
         self.0.size_limits()
+    }
+}
+
+/// Returns the metadata of a handler's answer. A caller may count `NOT_FOUND` towards its quorum too.
+fn metadata_of(result: &mut Result<Response>) -> Option<&mut Metadata> {
+    match result {
+        Ok(response) => Some(&mut response.metadata),
+        Err(status) => status.was_accepted().then(|| status.metadata_mut()),
     }
 }
 

@@ -132,7 +132,10 @@ impl ConnectedPeers {
         let state = self.read();
         match &state.sessions.get(peer)?.1[..] {
             [only] => Some(only.clone()),
-            all => all.iter().max_by_key(|it| it.is_callable()).cloned(),
+            all => all
+                .iter()
+                .max_by_key(|it| (it.is_callable(), it.lifecycle().is_ready()))
+                .cloned(),
         }
     }
 

@@ -7,6 +7,7 @@ use std::{
     mem,
     panic::RefUnwindSafe,
     sync::{Arc, LazyLock, Mutex},
+    time::Duration,
 };
 
 use crate::{
@@ -16,6 +17,7 @@ use crate::{
     connection::{Lifecycle, Phase},
     dispatch::{BoxFuture, Channel, Dispatch},
     method::ServiceDescriptor,
+    platform::Instant,
     platform::lock,
     size_limits::SizeLimits,
     status::{OneLine, Result, Status},
@@ -45,11 +47,18 @@ struct State {
     values: Vec<Arc<dyn Any + Send + Sync>>,
     offer: Option<Arc<LazyLock<Channel, Offer>>>,
     unlist: Option<Unlist>,
-    is_superseded: bool,
+    /// Time at which the same peer has last offered its services on a newer connection.
+    superseded_at: Option<Instant>,
 }
 
 /// Opens the channel to the services of a peer. A peer that is never called then costs no tasks.
 pub(crate) type Offer = Box<dyn FnOnce() -> Channel + Send>;
+
+/// Time in which a connection that has survived an outage answers, after a new one has succeeded.
+const REPLACED_AFTER: Duration = Duration::from_secs(5);
+
+/// Time in which the last packets of a process arrive and are noticed.
+const LAST_PACKETS: Duration = Duration::from_secs(2);
 
 type Unlist = Box<dyn FnOnce(&Session, Status) + Send>;
 
@@ -72,7 +81,7 @@ impl Session {
     /// Returns whether the connection is open and its peer offers services.
     #[must_use]
     pub fn is_callable(&self) -> bool {
-        self.lifecycle().is_ready() && lock(&self.0.state).offer.is_some()
+        self.lifecycle().refusal().is_none() && lock(&self.0.state).offer.is_some()
     }
 
     /// Returns a channel to the services that the peer offers on this connection.
@@ -139,13 +148,29 @@ impl Session {
         )));
     }
 
-    /// Returns whether the same peer has offered its services on a newer connection.
-    pub(crate) fn is_superseded(&self) -> bool {
-        lock(&self.0.state).is_superseded
+    /// Records how long a suspected peer has been silent.
+    ///
+    /// An agent keeps its connection through an outage. If it has dialled again, and this connection has
+    /// been silent since, it has restarted. Streams to it would otherwise wait for the old process.
+    pub(crate) fn set_silence(&self, silence: Option<Duration>) {
+        let superseded = lock(&self.0.state).superseded_at.map(|at| at.elapsed());
+        match (silence, superseded) {
+            (None, _) => _ = self.lifecycle().enter(Phase::Ready),
+            (Some(silence), Some(ago))
+                if (REPLACED_AFTER..silence + LAST_PACKETS).contains(&ago) =>
+            {
+                self.close("the client was silent when its key connected again")
+            }
+            _ => {
+                _ = self
+                    .lifecycle()
+                    .enter(Phase::Suspect(Status::unavailable("the peer is silent")))
+            }
+        }
     }
 
     pub(super) fn supersede(&self) {
-        lock(&self.0.state).is_superseded = true;
+        lock(&self.0.state).superseded_at = Some(Instant::now());
     }
 
     /// Checks that the connection takes calls.

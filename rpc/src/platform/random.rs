@@ -2,7 +2,10 @@
 
 use std::cell::Cell;
 
-use super::current::random_seed;
+#[cfg(all(target_family = "wasm", target_os = "unknown"))]
+use super::browser::random_seed;
+#[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+use super::native::random_seed;
 
 thread_local! {
     static STATE: Cell<u64> = Cell::new(random_seed());

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use tokio::{sync::Notify, task::AbortHandle};
+use tokio::{sync::Notify, task::JoinHandle};
 
 use super::{
     config::PoolConfig,
@@ -19,6 +19,7 @@ use super::{
     slot::{Next, REFUSED_WITHIN, Slot},
 };
 use crate::{
+    call::GRACE,
     code::Code,
     connection::ChannelState,
     connection::{Destination, NetworkPath},
@@ -26,7 +27,7 @@ use crate::{
     platform::after,
     platform::lock,
     platform::random_u64,
-    platform::{Instant, sleep, sleep_until, spawn, timeout},
+    platform::{Handle, Instant, sleep, sleep_until, spawn, timeout},
     status::{OneLine, Result, Status},
     text::no_answer,
 };
@@ -52,7 +53,7 @@ struct State<K> {
     slot: Slot<K>,
     outlier: Outlier,
     /// The task that opens or watches the connection.
-    task: Option<AbortHandle>,
+    task: Option<JoinHandle<()>>,
     /// Whether the connection was evicted, and no call has needed it since.
     is_evicted: bool,
     /// Number of consecutive attempts that gave no lasting connection, if the entry stays connected.
@@ -166,9 +167,9 @@ impl<C: Connect> Entry<C> {
         })
     }
 
-    /// Ends the back-off within this time.
-    pub(super) fn hurry(&self, within: Duration) {
-        self.lock().slot.hurry(Instant::now() + within);
+    /// Ends the back-off within this time, and returns its end.
+    pub(super) fn hurry(&self, within: Duration) -> Option<Instant> {
+        self.lock().slot.hurry(Instant::now() + within)
     }
 
     /// Returns whether the server has recently closed a connection that has answered no call.
@@ -190,8 +191,8 @@ impl<C: Connect> Entry<C> {
         self.lock().slot.connection().cloned()
     }
 
-    /// Removes the connection from the pool. Calls on the connection continue.
-    pub(super) fn evict(&self) {
+    /// Removes the connection from the pool. Calls on the connection continue. Returns the aborted task.
+    pub(super) fn evict(&self) -> Option<JoinHandle<()>> {
         // The slot is reset and the task is taken under one lock. The result of the aborted task is then ignored instead of being counted
         // as a failed attempt, and the task of a later attempt cannot be aborted by mistake.
         let (task, discarded) = {
@@ -200,21 +201,24 @@ impl<C: Connect> Entry<C> {
             state.is_evicted = true;
             (state.task.take(), state.slot.take_discarded())
         };
-        if let Some(task) = task {
+        if let Some(task) = &task {
             task.abort();
         }
-        if let Some(connection) = discarded.filter(|_| self.is_withdrawn.load(Ordering::Relaxed)) {
+        if let Some(connection) = discarded.filter(|_| self.connect.stays_connected())
+            && let Ok(runtime) = Handle::try_current()
+        {
             // Ends the offer, although streams keep the connection open.
-            drop(connection.close_channel());
+            runtime.spawn(async move { connection.close_channel().await });
         }
         self.destination.publish(None);
+        task
     }
 
     /// Evicts the connection, and ends an offer of services.
-    pub(super) fn withdraw(&self) {
+    pub(super) fn withdraw(&self) -> Option<JoinHandle<()>> {
         self.is_withdrawn
             .store(self.connect.stays_connected(), Ordering::Relaxed);
-        self.evict();
+        self.evict()
     }
 
     /// Returns the entries of all connections to the address, beginning with this one.
@@ -225,7 +229,12 @@ impl<C: Connect> Entry<C> {
     /// Removes the connection from the pool, and closes it unless a call uses it.
     pub(super) async fn close(&self) -> Result<()> {
         let connection = self.connection();
-        self.withdraw();
+        if let Some(task) = self.withdraw()
+            && self.events.checks_health.load(Ordering::Relaxed)
+        {
+            // Its health check would count as a call that keeps the connection open.
+            let _ = task.await;
+        }
         // After the eviction, no further call can get this connection.
         let is_idle = self.lock().slot.calls() == 0;
         match connection {
@@ -268,7 +277,7 @@ impl<C: Connect> Entry<C> {
         };
         let mut state = self.lock();
         if attempt == state.slot.attempt() {
-            state.task = Some(task.abort_handle());
+            state.task = Some(task);
         } else {
             // The connection was evicted meanwhile, and a later attempt has stored its task.
             drop(state);
@@ -442,6 +451,7 @@ async fn dial_and_watch<C: Connect>(
             sleep(RESTART_INTERVAL).await;
         }
     };
+    let has_offer = connect.stays_connected();
     drop(connect);
     if let Err(reason) = &result {
         tracing::debug!(?peer, attempt, reason = %OneLine(&reason), "the attempt to connect failed");
@@ -457,6 +467,8 @@ async fn dial_and_watch<C: Connect>(
     let closed = C::closed(&connection);
     tokio::pin!(closed);
     let mut health = Box::pin(check_health(&entry, &connection, &events).fuse());
+    // `close` first waits for the one-way calls. A slow handler must not keep its server in command.
+    let mut dismissed = Box::pin(events.destination.closing().then(|()| sleep(GRACE)));
     let mut next_check = after(Instant::now(), config.idle_timeout);
     loop {
         select! {
@@ -466,6 +478,10 @@ async fn dial_and_watch<C: Connect>(
                 return Some(since.elapsed());
             }
             _ = &mut health => {}
+            () = &mut dismissed, if has_offer => {
+                entry.upgrade()?.withdraw();
+                return None;
+            }
             () = sleep_until(next_check) => {
                 let entry = entry.upgrade()?;
                 let next = entry.change(|slot| slot.expire(attempt, &config, Instant::now()));

@@ -20,13 +20,14 @@ pub(super) struct Outlier {
 }
 
 impl Outlier {
-    /// Returns whether a status blames the server. All others are answers of the application.
-    pub(super) fn is_failure(status: &Status) -> bool {
-        match status.code() {
+    /// Returns whether a status blames the server, and not the application. `None` proves neither.
+    pub(super) fn is_failure(status: &Status) -> Option<bool> {
+        Some(match status.code() {
+            Code::Cancelled | Code::DeadlineExceeded => return None,
             Code::Unavailable => !status.is_wrong_codec(),
             Code::ResourceExhausted => !status.was_accepted(),
             code => matches!(code, Code::Internal | Code::Unknown | Code::DataLoss),
-        }
+        })
     }
 
     pub(super) fn is_avoided(&self, now: Instant) -> bool {

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use super::{entry::Lease, outlier::Outlier, target::Target};
 use crate::{
     backoff::Backoff,
-    call::{Batch, Body, BodyStream, Deliveries, Kept, Policy, Request, Response},
+    call::{Batch, Body, BodyStream, Deliveries, Delivery, Kept, Policy, Request, Response},
     code::Code,
     dispatch::{Connect, Dispatch},
     metadata::Metadata,
@@ -109,6 +109,9 @@ impl<C: Connect> Policy for Attempts<'_, C> {
             )
             .await?;
         }
+        if request.is_oneway() {
+            Delivery::passes(request, &lease.entry().destination);
+        }
         match lease.connection.dispatch(kept.copy()).await {
             Ok(mut response) => {
                 lease.answered();
@@ -123,7 +126,7 @@ impl<C: Connect> Policy for Attempts<'_, C> {
                 Ok(response)
             }
             Err(status) => {
-                lease.has_failed = Some(Outlier::is_failure(&status));
+                lease.has_failed = Outlier::is_failure(&status);
                 self.lease = Some(lease);
                 Err(status)
             }
@@ -178,7 +181,7 @@ impl<C: Connect> Responses<C> {
     ) -> Poll<Option<Result<T>>> {
         let polled = poll(&mut self.body);
         if let Poll::Ready(Some(Err(status))) = &polled {
-            self.lease.has_failed = Some(Outlier::is_failure(status));
+            self.lease.has_failed = Outlier::is_failure(status);
         }
         polled
     }

@@ -262,11 +262,13 @@ impl<K: Clone> Slot<K> {
         }
     }
 
-    /// Ends the back-off at this time at the latest.
-    pub(super) fn hurry(&mut self, latest: Instant) {
-        if let State::BackingOff { until, .. } = &mut self.state {
-            *until = latest.min(*until);
-        }
+    /// Ends the back-off at this time at the latest, and returns its end.
+    pub(super) fn hurry(&mut self, latest: Instant) -> Option<Instant> {
+        let State::BackingOff { until, .. } = &mut self.state else {
+            return None;
+        };
+        *until = latest.min(*until);
+        Some(*until)
     }
 
     /// Returns the number of calls in flight, including calls on earlier connections.

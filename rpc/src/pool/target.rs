@@ -29,7 +29,7 @@ use crate::{
 };
 use crate::{
     observe::LogLimiter,
-    platform::{Instant, spawn, timeout},
+    platform::{Instant, spawn, timeout, timeout_at},
 };
 
 /// Interval at which a name is looked up again while there are calls.
@@ -159,6 +159,8 @@ impl<C: Connect> Target<C> {
         (wait, channel): (Wait, &Deliveries),
     ) -> Result<Lease<C>> {
         let mut expiry = Expiry::new(method.clone(), Side::Connect, deadline, None)?;
+        // Limits the rate of attempts if the back-off is zero.
+        let mut earliest = Instant::now() + Wait::PAUSE;
         let (mut has_waited, mut refusal) = (false, None);
         loop {
             // The listener is registered before the entries are checked. An event between the check and the wait is therefore not missed.
@@ -168,9 +170,7 @@ impl<C: Connect> Target<C> {
                 channel.check_open()?;
             }
             let acquired = self.acquire(has_waited);
-            if wait != Wait::No {
-                self.hurry();
-            }
+            let retry_at = (wait != Wait::No).then(|| self.hurry()).flatten();
             match acquired {
                 Ok(Acquired::Lease(lease)) => return Ok(lease),
                 Ok(Acquired::Connecting) => has_waited = true,
@@ -181,9 +181,10 @@ impl<C: Connect> Target<C> {
                 Err(status) => return Err(status),
             }
             let changed = async {
-                if wait == Wait::Yes {
-                    // The end of a back-off is no event.
-                    has_waited &= timeout(Wait::PAUSE, changed).await.is_ok();
+                if let Some(at) = retry_at.filter(|_| wait == Wait::Yes) {
+                    if timeout_at(at.max(earliest), changed).await.is_err() {
+                        (has_waited, earliest) = (false, Instant::now() + Wait::PAUSE);
+                    }
                 } else {
                     changed.await;
                 }
@@ -264,16 +265,20 @@ impl<C: Connect> Target<C> {
             .collect()
     }
 
-    /// Shortens the back-offs for a call that waits.
-    fn hurry(&self) {
-        for entry in self.entries() {
-            entry.hurry(Wait::MAX_BACKOFF);
-        }
+    /// Shortens the back-offs for a call that waits, and returns the end of the first one.
+    fn hurry(&self) -> Option<Instant> {
+        let mut ends = Vec::from_iter(
+            self.entries()
+                .iter()
+                .filter_map(|it| it.hurry(Wait::MAX_BACKOFF)),
+        );
         if let Addressing::Named(addresses) = &self.addressing
             && let LookUp::Failed { until, .. } = &mut lock(addresses).look_up
         {
             *until = (*until).min(Instant::now() + Wait::MAX_BACKOFF);
+            ends.push(*until);
         }
+        ends.into_iter().min()
     }
 
     pub(super) fn state(&self) -> ChannelState {
@@ -304,7 +309,7 @@ impl<C: Connect> Target<C> {
         removed
             .iter()
             .flat_map(Entry::with_further)
-            .for_each(|entry| entry.withdraw());
+            .for_each(|entry| drop(entry.withdraw()));
         self.destination.publish(None);
     }
 

@@ -145,6 +145,10 @@ impl<D: Dispatch> Memory<D> {
             let server = Presence::new(peer.clone(), router.standing(&peer), router.peers.as_ref());
             server.begin()(Some(this.clone().into_offer(router.clone())));
             let reverse = Memory::direction(Arc::new(router), codec, &server);
+            reverse
+                .way
+                .destination
+                .join(&client.session.lifecycle().destination);
             connection.sessions.push(server);
             reverse.into_offer(hub.unwrap_or_default())
         });

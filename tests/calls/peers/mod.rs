@@ -90,6 +90,22 @@ async fn stop(server: Serving) -> impl Future<Output = Serving> {
     async { again.spawn().await.unwrap() }
 }
 
+/// Runs a test of timers in the simulation. Its function starts a server with the same key and ports each time.
+fn on_virtual_time(test: impl AsyncFn(&dyn Fn(&'static str) -> Serve)) {
+    for seed in 0..3 {
+        blixard_rpc::testing::simulate(seed, async |sim| {
+            test(&|name| {
+                serve(node(name))
+                    .key(sim.host("test").key())
+                    .bind("test:1")
+                    .grpc("test:1")
+            })
+            .await;
+            Ok(())
+        });
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
     Iroh,

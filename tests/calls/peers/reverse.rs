@@ -112,33 +112,36 @@ async fn a_chain_beyond_all_places_ends_with_the_name_of_the_limit() {
     bounce(channel, 3, 1).await.unwrap();
 }
 
-#[tokio::test]
-async fn an_agent_connects_without_a_call_and_returns_after_each_end() {
-    let hub = start("hub").await;
-    let (ticket, key) = (hub.ticket(), SecretKey::generate());
-    let restart = stop(hub).await;
-    let pool = PoolConfig {
-        idle_timeout: Duration::from_millis(1),
-        ..PoolConfig::default()
-    };
-    let agent = connect(ticket)
-        .key(key.clone())
-        .pool(pool)
-        .offer(node("agent"));
-    let agent = agent.lazy().await.unwrap();
-    let hub = restart.await;
-    connected(&mut hub.peers().events()).await;
-    let hub = stop(hub).await.await;
-    let (mut events, by_key) = (hub.peers().events(), hub.peers().channel(key.public()));
-    for _ in 0..2 {
-        connected(&mut events).await;
-        assert_eq!(name(by_key.clone()).await.unwrap(), "agent");
-        assert_eq!(hub.peers().close(key.public(), "go"), 1);
-        assert_eq!(disconnected(&mut events).await.1, "go");
-    }
-    agent.close().await.unwrap();
-    sleep(Duration::from_secs(2)).await;
-    assert_eq!(hub.peers().sessions(), []);
+#[test]
+fn an_agent_connects_without_a_call_and_returns_after_each_end() {
+    on_virtual_time(async |same| {
+        let hub = same("hub").spawn().await.unwrap();
+        let (ticket, key) = (hub.ticket(), SecretKey::generate());
+        hub.shutdown().await;
+        let pool = PoolConfig {
+            idle_timeout: Duration::from_millis(1),
+            ..PoolConfig::default()
+        };
+        let agent = connect(ticket)
+            .key(key.clone())
+            .pool(pool)
+            .offer(node("agent"));
+        let agent = agent.lazy().await.unwrap();
+        let hub = same("hub").spawn().await.unwrap();
+        connected(&mut hub.peers().events()).await;
+        hub.shutdown().await;
+        let hub = same("hub").spawn().await.unwrap();
+        let (mut events, by_key) = (hub.peers().events(), hub.peers().channel(key.public()));
+        for _ in 0..2 {
+            connected(&mut events).await;
+            assert_eq!(name(by_key.clone()).await.unwrap(), "agent");
+            assert_eq!(hub.peers().close(key.public(), "go"), 1);
+            assert_eq!(disconnected(&mut events).await.1, "go");
+        }
+        agent.close().await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(hub.peers().sessions(), []);
+    });
 }
 
 #[tokio::test]
@@ -227,27 +230,29 @@ impl Layer for Favourite {
     }
 }
 
-#[tokio::test]
-async fn the_list_follows_the_roles_of_connected_agents() {
-    let keys = [SecretKey::generate(), SecretKey::generate()];
-    let favourite = Favourite(Arc::new(Mutex::new(keys[0].public().into())));
-    let hub = on_both(node("hub").layer(favourite.clone()))
-        .spawn()
-        .await
-        .unwrap();
-    let dial = async |key| {
-        connect(hub.ticket())
-            .key(key)
-            .offer(node("agent"))
+#[test]
+fn the_list_follows_the_roles_of_connected_agents() {
+    on_virtual_time(async |_| {
+        let keys = [SecretKey::generate(), SecretKey::generate()];
+        let favourite = Favourite(Arc::new(Mutex::new(keys[0].public().into())));
+        let hub = on_both(node("hub").layer(favourite.clone()))
+            .spawn()
             .await
-            .unwrap()
-    };
-    let _agents = join_all(keys.clone().map(dial)).await;
-    let revoked = hub.peers().sessions().remove(0);
-    *favourite.0.lock().unwrap() = keys[1].public().into();
-    // The server checks the roles every ten seconds.
-    sleep(Duration::from_secs(9)).await;
-    assert!(soon(revoked.closed()).await.message().contains("roles"));
-    let enrolled = connected(&mut hub.peers().events()).await;
-    assert_eq!(*enrolled.peer(), keys[1].public().into());
+            .unwrap();
+        let dial = async |key| {
+            connect(hub.ticket())
+                .key(key)
+                .offer(node("agent"))
+                .await
+                .unwrap()
+        };
+        let _agents = join_all(keys.clone().map(dial)).await;
+        let revoked = hub.peers().sessions().remove(0);
+        *favourite.0.lock().unwrap() = keys[1].public().into();
+        // The server checks the roles every ten seconds.
+        sleep(Duration::from_secs(9)).await;
+        assert!(soon(revoked.closed()).await.message().contains("roles"));
+        let enrolled = connected(&mut hub.peers().events()).await;
+        assert_eq!(*enrolled.peer(), keys[1].public().into());
+    });
 }

@@ -33,59 +33,65 @@ fn waiting(channels: &[Channel], seconds: u64) -> Vec<NodeClient> {
     channels.iter().flat_map(clients).collect()
 }
 
-#[tokio::test]
-async fn calls_of_all_shapes_wait_until_the_server_starts_or_their_deadline_passes() {
-    let (server, hub) = (start("first").await, start("hub").await);
-    let channels = channels(&server, &hub).await;
-    let restart = stop(server).await;
-    let patient = waiting(&channels, 60).into_iter().map(async |client| {
-        let echoed = async {
-            client
-                .echo(Streaming::from_iter([Bytes::from("a")]))
-                .await?
-                .collect()
+#[test]
+fn calls_of_all_shapes_wait_until_the_server_starts_or_their_deadline_passes() {
+    on_virtual_time(async |same| {
+        let (server, hub) = (same("first").spawn().await.unwrap(), start("hub").await);
+        let channels = channels(&server, &hub).await;
+        server.shutdown().await;
+        let restart = same("restarted").spawn().map(Result::unwrap);
+        let patient = waiting(&channels, 60).into_iter().map(async |client| {
+            let echoed = async {
+                client
+                    .echo(Streaming::from_iter([Bytes::from("a")]))
+                    .await?
+                    .collect()
+                    .await
+            };
+            let (name, numbers, echoed, ()) =
+                tokio::join!(client.name(), client.follow(5), echoed, client.note());
+            assert_eq!(name.unwrap(), "restarted");
+            assert_eq!(numbers.unwrap().next().await.unwrap().unwrap(), 5);
+            assert_eq!(echoed.unwrap(), ["a"]);
+            client.flush().await.unwrap();
+        });
+        // Longer than one attempt to connect over iroh.
+        let hasty = waiting(&channels, 7).into_iter().map(async |client| {
+            fails(client.name().await, Code::DeadlineExceeded, "");
+        });
+        tokio::join!(join_all(patient), async {
+            join_all(hasty).await;
+            restart
                 .await
-        };
-        let (name, numbers, echoed, ()) =
-            tokio::join!(client.name(), client.follow(5), echoed, client.note());
-        assert_eq!(name.unwrap(), "restarted");
-        assert_eq!(numbers.unwrap().next().await.unwrap().unwrap(), 5);
-        assert_eq!(echoed.unwrap(), ["a"]);
-        client.flush().await.unwrap();
-    });
-    // Longer than one attempt to connect over iroh.
-    let hasty = waiting(&channels, 7).into_iter().map(async |client| {
-        fails(client.name().await, Code::DeadlineExceeded, "");
-    });
-    tokio::join!(join_all(patient), async {
-        join_all(hasty).await;
-        restart
-            .await
-            .connect(hub.ticket())
-            .offer(node("restarted"))
-            .await
-            .unwrap()
+                .connect(hub.ticket())
+                .offer(node("restarted"))
+                .await
+                .unwrap()
+        });
     });
 }
 
-#[tokio::test]
-async fn a_retry_without_a_deadline_or_with_a_number_of_attempts_gives_up() {
-    let channel = connect("unix:/missing/socket").lazy().await.unwrap();
-    let client = |retry: Retry| NodeClient::new(Channel::new(retry.layer(channel.clone())));
-    fails(
-        soon(client(Retry::new()).name()).await,
-        Code::Unavailable,
-        "cannot reach",
-    );
-    for attempts in [2, 4] {
-        let counted = client(Retry::new().max_attempts(attempts)).with(Duration::from_secs(600));
+#[test]
+fn a_retry_without_a_deadline_or_with_a_number_of_attempts_gives_up() {
+    on_virtual_time(async |_| {
+        let channel = connect("unix:/missing/socket").lazy().await.unwrap();
+        let client = |retry: Retry| NodeClient::new(Channel::new(retry.layer(channel.clone())));
         fails(
-            soon(counted.name()).await,
+            soon(client(Retry::new()).name()).await,
             Code::Unavailable,
             "cannot reach",
         );
-    }
-    assert!(matches!(channel.state(), ChannelState::Failed(why) if why.contains("missing")));
+        for attempts in [2, 4] {
+            let counted =
+                client(Retry::new().max_attempts(attempts)).with(Duration::from_secs(600));
+            fails(
+                soon(counted.name()).await,
+                Code::Unavailable,
+                "cannot reach",
+            );
+        }
+        assert!(matches!(channel.state(), ChannelState::Failed(why) if why.contains("missing")));
+    });
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ use crate::{
     connection::Destination,
     dispatch::{BoxFuture, Dispatch},
     link::{
-        io::Link,
+        io::{CloseCode, Link},
         lane::{NotQueued, Outbox, Wake},
         limits::HEAD_ROOM_BYTES,
         stream::{FrameReader, Side, put_frame, wire_status},
@@ -68,13 +68,17 @@ impl<L: Link> Dispatch for Connection<L> {
         let offer = self.end_offer();
         Box::pin(async move {
             if !self.state().is_busy() && self.close_status().is_none() {
-                if let Some(offer) = offer {
-                    offer.drained.cancelled().await;
-                }
+                let code = match offer {
+                    Some(offer) => select! {
+                        code = offer.drained.wait() => *code,
+                        _ = self.closed() => CloseCode::Done,
+                    },
+                    None => CloseCode::Done,
+                };
                 if self.state().is_busy() {
                     return Ok(());
                 }
-                self.close();
+                self.close_with(code);
                 self.link().close_sent().await;
             }
             Ok(())

@@ -2,8 +2,7 @@
 
 use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
 
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{SetOnce, watch};
 
 use super::{
     duplex::Duplex,
@@ -59,7 +58,8 @@ enum OnDrop {
 /// and this value was dropped.
 pub(crate) struct Offering {
     pub(crate) stop: watch::Sender<Option<Instant>>,
-    pub(crate) drained: CancellationToken,
+    /// The code that tells the peer whether its unanswered calls have begun.
+    pub(crate) drained: Arc<SetOnce<CloseCode>>,
 }
 
 impl Offering {
@@ -206,12 +206,16 @@ impl<L: Link> Connection<L> {
 
     /// Closes the connection immediately. Calls in flight fail with `UNAVAILABLE`.
     pub fn close(&self) {
+        self.close_with(CloseCode::Done);
+    }
+
+    pub(super) fn close_with(&self, code: CloseCode) {
         let state = self.state();
         state.fail(Status::unavailable(format!(
             "the connection to {} was closed by this side",
             state.link.peer()
         )));
-        state.link.close(CloseCode::Done, "closed");
+        state.link.close(code, "closed");
     }
 
     /// Returns the underlying connection.

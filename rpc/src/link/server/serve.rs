@@ -101,7 +101,7 @@ async fn shut_down<L: Link, D: Dispatch>(
                 break (state.drained_code(), "the server has shut down");
             },
             // The subscriber may be asleep, and would acknowledge neither the end of a lane nor a call.
-            () = state.on_cut.notified() => if state.is_drained() && !answers(state, STRAGGLER_TIME).await {
+            () = state.on_cut.notified() => if state.is_drained() && !state.is_calling() && !answers(state, STRAGGLER_TIME).await {
                 break (CloseCode::Shutdown, "the server shuts down");
             },
             () = sleep_until(until) => {
@@ -115,10 +115,7 @@ async fn shut_down<L: Link, D: Dispatch>(
         }
     };
     let is_offer = match &*state.direction() {
-        Direction::Reverse(drained) => {
-            drained.cancel();
-            true
-        }
+        Direction::Reverse(drained) => drained.set(code).is_ok(),
         _ => false,
     };
     if is_offer && handle.has_changed().is_ok() {
@@ -173,11 +170,16 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
         if silence.needs_probe() {
             probe(&state);
         }
+        if let Some(agent) = state.agent() {
+            agent.set_silence(silence.is_suspect().then(|| silence.length()));
+        }
     });
     let peer = state.link.peer();
     let silent = select! {
         silent = silent => silent,
-        reason = displaced(&state) => {
+        () = displaced(&state) => {
+            let reason = "the client was silent when a new connection of its key needed the place \
+                          (`AcceptConfig::max_connections_per_peer`)";
             tracing::debug!(%peer, "a new connection displaces a silent one");
             return state.link.close(CloseCode::Unresponsive, reason);
         }
@@ -191,44 +193,22 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
     state.link.close(CloseCode::Unresponsive, &reason);
 }
 
-/// Resolves when a new connection of the same peer needs a place or offers services, and this client
-/// does not answer.
-async fn displaced<L: Link, D: Dispatch>(state: &State<L, D>) -> &'static str {
+/// Resolves when a new connection of the same peer needs a place, and this client does not answer.
+async fn displaced<L: Link, D: Dispatch>(state: &State<L, D>) {
     let Some(peer) = state.calls.peer_calls.accounts() else {
         return std::future::pending().await;
     };
-    let crowded = async {
-        loop {
-            peer.on_crowded.notified().await;
-            let received = state.link.packets().received;
-            if Box::pin(state.link.is_gone()).await && state.link.packets().received == received {
-                break;
-            }
-            // The client may only be paused, so it keeps its place if another one has become free.
-            if !answers(state, DISPLACE_AFTER).await && peer.is_crowded() {
-                break;
-            }
+    loop {
+        peer.on_crowded.notified().await;
+        let received = state.link.packets().received;
+        probe(state);
+        if Box::pin(state.link.is_gone()).await && state.link.packets().received == received {
+            break;
         }
-    };
-    // An agent keeps its connection through an outage. If it dials again, it has probably restarted, and
-    // the streams to it would wait for the old process.
-    let replaced = async {
-        loop {
-            peer.on_offer.notified().await;
-            if matches!(&*state.direction(), Direction::Both(session, _) if session.is_superseded())
-            {
-                // Packets of the old process may still be on their way.
-                sleep(DISPLACE_AFTER).await;
-                if !answers(state, DISPLACE_AFTER * 3).await {
-                    break;
-                }
-            }
+        // The client may only be paused, so it keeps its place if another one has become free.
+        if !answers(state, DISPLACE_AFTER).await && peer.is_crowded() {
+            break;
         }
-    };
-    select! {
-        () = crowded => "the client was silent when a new connection of its key needed the place \
-                         (`AcceptConfig::max_connections_per_peer`)",
-        () = replaced => "the client was silent when its key connected again",
     }
 }
 

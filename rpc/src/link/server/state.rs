@@ -5,8 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{Notify, SetOnce};
 
 use super::calls::{CallCount, Calls, Limits};
 use crate::{
@@ -41,8 +40,8 @@ pub(crate) enum Direction {
     Forward,
     /// The peer has dialled, and takes calls too. The function returns whether such calls are in flight.
     Both(Session, Box<dyn Fn() -> bool + Send>),
-    /// This side has dialled. Its client watches the peer. The token announces the end of the drain.
-    Reverse(CancellationToken),
+    /// This side has dialled. Its client watches the peer. The cell receives the result of the drain.
+    Reverse(Arc<SetOnce<CloseCode>>),
 }
 
 /// State of one connection.
@@ -93,6 +92,14 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     pub(super) fn direction(&self) -> MutexGuard<'_, Direction> {
         lock(&self.direction)
+    }
+
+    /// Returns the session of a client that takes calls.
+    pub(super) fn agent(&self) -> Option<Session> {
+        match &*self.direction() {
+            Direction::Both(session, _) => Some(session.clone()),
+            _ => None,
+        }
     }
 
     /// Returns whether this side has calls in flight to the client.

@@ -73,8 +73,8 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
     pub fn with_config(iroh: I, grpc: G, config: DualConfig, migration: Migration) -> Self {
         let destination = iroh.destination().zip(grpc.destination()).map(|sides| {
             let both = Destination::default();
-            both.follow(&sides.0);
-            both.follow(&sides.1);
+            sides.0.join(&both);
+            sides.1.join(&both);
             both
         });
         let shared = ChannelState::new(iroh, grpc, config, migration);

@@ -75,14 +75,14 @@ pub(crate) async fn is_serving(member: impl Dispatch + Clone) -> Option<bool> {
         .await
     {
         Ok(answer) => Some(answer.status != NOT_SERVING),
-        Err(status)
-            if status.code() == Code::ResourceExhausted || carried_by(&status).is_some() =>
-        {
-            Some(true)
-        }
-        Err(status) => {
-            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded).then_some(false)
-        }
+        Err(status) => match status.code() {
+            Code::Unimplemented
+            | Code::NotFound
+            | Code::PermissionDenied
+            | Code::Unauthenticated => None,
+            Code::Unavailable | Code::DeadlineExceeded => Some(carried_by(&status).is_some()),
+            _ => Some(true),
+        },
     }
 }
 

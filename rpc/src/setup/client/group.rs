@@ -1,6 +1,10 @@
 //! [`Group`]: one channel to several servers.
 
-use std::{collections::HashSet, fmt, sync::Arc};
+use std::{
+    collections::HashSet,
+    fmt,
+    sync::{Arc, atomic::Ordering},
+};
 
 use super::{
     members::Members,
@@ -73,7 +77,10 @@ impl Group {
     /// Closing the channel closes the group.
     #[must_use]
     pub fn channel(&self) -> Channel {
-        Channel::new(self.pooled.clone()).limits(self.members.settings.sizes)
+        let channel = Channel::new(self.pooled.clone()).limits(self.members.settings.sizes);
+        // Closing the group accounts for all its calls, however new the handle is.
+        channel.deliveries.own_failures.store(0, Ordering::Relaxed);
+        channel
     }
 
     /// Replaces the members. Calls in flight complete, and members that stay keep their connections.

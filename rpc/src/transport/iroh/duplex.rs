@@ -10,9 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use super::quic::Quic;
 use crate::{
@@ -50,19 +48,14 @@ impl Served {
                 return Direction::Forward;
             };
             let (runtime, client) = (Handle::current(), Arc::new(OnceLock::new()));
-            let (opened, served, to) = (
-                Arc::clone(&client),
-                Arc::clone(&calls),
-                session.lifecycle().destination.clone(),
-            );
+            let (opened, to) = (Arc::clone(&client), session.lifecycle().destination.clone());
             begin(Some(Box::new(move || {
                 let _entered = runtime.enter();
-                let open = || Connection::to_client(reverse.reversed(None), hello, served);
+                let open = || Connection::to_client(reverse.reversed(None), hello, calls);
                 let connection = opened.get_or_init(open).clone();
-                to.follow(&connection.lifecycle().destination);
+                connection.lifecycle().destination.join(&to);
                 layers.reverse(Channel::new(connection))
             })));
-            calls.accounts().inspect(|it| it.on_offer.notify_waiters());
             Direction::Both(
                 session,
                 Box::new(move || client.get().is_some_and(Connection::is_busy)),
@@ -83,10 +76,10 @@ impl Served {
         let router = router.with_shutdown(Shutdown(drain.clone()));
         let reverse = link.reversed(Some(self.limits.max_calls));
         let offer = (self.limits.max_calls, self.services.clone());
-        let drained = CancellationToken::new();
+        let drained = Arc::default();
         let stop = Offering {
             stop,
-            drained: drained.clone(),
+            drained: Arc::clone(&drained),
         };
         let connection = Connection::offering(link, liveness, offer, Arc::clone(&self.calls), stop);
         let to_server = connection.borrowed();
@@ -97,15 +90,13 @@ impl Served {
             .join(&to_server.lifecycle().destination);
         let to_server = self.router.reverse(Channel::new(to_server).limits(sizes));
         presence.begin()(Some(Box::new(|| to_server)));
-        let served = self.run(
+        spawn(self.run(
             reverse,
             presence,
             router,
-            Direction::Reverse(drained.clone()),
+            Direction::Reverse(drained),
             drain,
-        );
-        let ended = drained.drop_guard();
-        spawn(served.map(|()| drop(ended)));
+        ));
         connection
     }
 

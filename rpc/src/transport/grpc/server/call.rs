@@ -25,11 +25,8 @@ use crate::size_limits::SizeLimits;
 use crate::{
     admission::Accounts,
     admission::{Account, Quota},
-    call::{
-        Body, Compression, Executions, Extensions, Method, Peer, Request, Response, Wait,
-        check_metadata,
-    },
-    call::{Subscribed, Unsent},
+    call::Subscribed,
+    call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
     codec::Codec,
     dispatch::Dispatch,
     metadata::Metadata,
@@ -415,23 +412,12 @@ impl Head {
     pub(super) fn into_request(self, peer: Peer, body: Body) -> Request {
         let known = self.method.descriptor();
         let mut request = Request {
-            method: self.method,
-            codec: Codec::Protobuf,
             metadata: self.metadata,
             deadline: self.deadline,
-            priority: self.priority,
             peer,
-            body,
-            unsent: Unsent::KEPT,
-            is_retried: false,
-            is_measured: false,
-            has_own_deadline: false,
-            is_nested: false,
-            wait: Wait::No,
-            compression: None,
             sizes: self.sizes,
             extensions: self.extensions,
-            executions: Executions::UNWATCHED,
+            ..Request::of(self.method, Codec::Protobuf, self.priority, body)
         };
         if let Some(known) = known {
             // Resolved here rather than by the router, since the method's deadline also limits the time for sending the response.

@@ -34,6 +34,7 @@ use super::{
 use crate::call::HttpCaller;
 use crate::{
     admission::Accounts,
+    call::Subscribed,
     call::{Peer, Standing},
     peers::{Presence, Session},
     server::Router,
@@ -120,10 +121,22 @@ impl ConnectionContext {
         self.accounts.standing == Some(Standing::Unknown)
     }
 
-    /// Returns whether the client is a subscriber without other calls, for which a shutdown does not wait.
-    pub(super) fn only_subscribes(&self) -> bool {
-        self.has_subscribed.load(Ordering::Relaxed)
-            && self.calls.load(Ordering::Relaxed) <= self.subscriptions.load(Ordering::Relaxed)
+    /// Resolves when a subscriber has had time to take the end of its streams, and has no other calls. It
+    /// can resume elsewhere, while all other clients wait for the restart. Create it when the drain begins.
+    pub(super) async fn subscriber_overdue(&self) {
+        let only_subscribes = || {
+            self.has_subscribed.load(Ordering::Relaxed)
+                && self.calls.load(Ordering::Relaxed) <= self.subscriptions.load(Ordering::Relaxed)
+                && self.shared.admission.is_draining()
+        };
+        loop {
+            // The response of a call that has just ended needs time to leave the socket.
+            let before = only_subscribes();
+            sleep(Subscribed::GRACE).await;
+            if before && only_subscribes() {
+                return;
+            }
+        }
     }
 
     /// Returns the shutdown sequence of the connection. Before it drains, the connection waits for another call for at most `patience`.

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{FutureExt as _, future::OptionFuture};
 use http::{
     HeaderValue, StatusCode,
     header::{CONNECTION, CONTENT_TYPE},
@@ -77,7 +78,7 @@ where
     let mut shutdown = connection.shutdown(Duration::ZERO);
     let mut demoted = pin!(connection.demoted());
     let mut is_demoted = false;
-    let mut drains = false;
+    let (mut drains, mut cut) = (false, None);
     let mut idle = active.clone();
     loop {
         select! {
@@ -91,10 +92,12 @@ where
                 is_demoted = true;
                 shutdown.begin();
             }
+            Some(()) = OptionFuture::from(cut.as_mut()) => return,
             step = shutdown.next() => match step {
                 Step::Drain => {
                     drains = true;
                     connection.drain();
+                    cut = Some(Box::pin(connection.subscriber_overdue()));
                 }
                 Step::CloseIdle => {}
                 Step::Abort => connection.abort(),
@@ -187,7 +190,7 @@ async fn answer(
     activity: watch::Sender<Activity>,
     call: Arc<InFlight>,
     mut refusal: Option<Status>,
-    request: http::Request<Incoming>,
+    mut request: http::Request<Incoming>,
 ) -> http::Response<Answer> {
     activity.send_replace(Activity::Answering(None));
     if connection.is_aborted() {
@@ -199,7 +202,8 @@ async fn answer(
         *response.status_mut() = StatusCode::HTTP_VERSION_NOT_SUPPORTED;
         response
     } else {
-        let mut answer = pin!(connection.answer(refusal, request));
+        let answered = call.watch(&mut request);
+        let mut answer = pin!(connection.answer(refusal, request).inspect(|_| answered()));
         let mut abort = pin!(connection.aborted());
         poll_fn(|cx| match answer.as_mut().poll(cx) {
             Poll::Ready(response) => Poll::Ready(response),

@@ -126,7 +126,6 @@ where
     let mut shutdown = connection.shutdown(NEXT_CALL_TIMEOUT);
     let mut demoted = pin!(connection.demoted());
     let mut is_demoted = false;
-    // Starts with the drain of a server that shuts down.
     let mut cut = None;
     let mut closes_idle = false;
     let mut windows = Windows::server(shared.config.max_calls_per_connection);
@@ -204,15 +203,10 @@ where
                 is_demoted = true;
                 shutdown.begin();
             }
-            Some(()) = OptionFuture::from(cut.as_mut()) => {
-                if connection.only_subscribes() {
-                    return false;
-                }
-                cut = Some(Box::pin(platform::sleep(NEXT_CALL_TIMEOUT)));
-            }
+            Some(()) = OptionFuture::from(cut.as_mut()) => return false,
             step = shutdown.next() => match step {
                 Step::Drain => {
-                    cut = shared.admission.is_draining().then(|| Box::pin(platform::sleep(NEXT_CALL_TIMEOUT)));
+                    cut = Some(Box::pin(connection.subscriber_overdue()));
                     drains.store(true, Ordering::Relaxed);
                     if connection.is_unknown() {
                         receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));

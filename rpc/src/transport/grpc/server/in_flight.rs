@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     admission::{Charge, Exceeded, Full, Rank},
+    call::Subscribed,
     dispatch::Dispatch as _,
     status::{Result, Status},
     transport::grpc::config::UNREAD_TIME,
@@ -54,6 +55,11 @@ impl InFlight {
             |it| it.take(1).is_ok(),
             || may_use_reserve(connection, path),
         ) {
+            // Another connection of the client has taken its last place at the same time.
+            Ok(place) if connection.accounts.in_flight() > connection.accounts.max_calls => {
+                connection.accounts.of(place).give_back(1);
+                (None, Some(refusal_of_certificate(connection)))
+            }
             Ok(place) => (Some(place), None),
             Err(Full::Peer) => (None, Some(refusal_of_certificate(connection))),
             Err(_) => (
@@ -70,11 +76,25 @@ impl InFlight {
         (Arc::new(call), refusal)
     }
 
-    /// Records that the response ends at the shutdown.
-    pub(super) fn subscribe(&self) {
-        self.is_subscription.store(true, Relaxed);
-        self.connection.subscriptions.fetch_add(1, Relaxed);
-        self.connection.has_subscribed.store(true, Relaxed);
+    /// Finds out whether the response ends at the shutdown. Call the function when the handler has answered.
+    pub(super) fn watch<'a, B>(
+        &'a self,
+        request: &mut http::Request<B>,
+    ) -> impl FnOnce() + use<'a, B> {
+        let method = self.connection.router.resolve(request.uri().path());
+        let subscribed = method.filter(|it| it.shape.server_streams()).map(|_| {
+            request
+                .extensions_mut()
+                .get_or_insert_default::<Subscribed>()
+                .clone()
+        });
+        move || {
+            if subscribed.is_some_and(|it| it.0.get().is_some()) {
+                self.is_subscription.store(true, Relaxed);
+                self.connection.subscriptions.fetch_add(1, Relaxed);
+                self.connection.has_subscribed.store(true, Relaxed);
+            }
+        }
     }
 
     /// Completes when the response was sent, except for a small rest.

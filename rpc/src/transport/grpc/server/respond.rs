@@ -17,11 +17,11 @@ use super::{
     connection::{ConnectionContext, ResponseBody, grace_period_over, response_not_read},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
 };
+use crate::platform;
 use crate::transport::grpc::{
     http2::{Pump, RecvBody},
     socket::LINGER,
 };
-use crate::{call::Subscribed, dispatch::Dispatch as _, platform};
 
 /// Polls a call once in the current task, and spawns a task only if the call is not complete. Most calls complete immediately.
 ///
@@ -47,21 +47,16 @@ pub(super) async fn serve_call(
     }
     // The place is held until the response was sent.
     let (call, refusal) = InFlight::begin(&connection, request.uri().path());
-    let method = connection.router.resolve(request.uri().path());
-    let subscribed = method
-        .filter(|it| it.shape.server_streams())
-        .map(|_| Subscribed::default());
-    if let Some(subscribed) = &subscribed {
-        request.extensions_mut().insert(subscribed.clone());
-    }
+    let answered = call.watch(&mut request);
     // Boxed, so that a stream that lasts long does not keep the memory of this future.
     let answer = Box::pin(connection.answer(refusal, request));
-    let answer = answer.inspect(|_| {
-        if subscribed.is_some_and(|it| it.0.get().is_some()) {
-            call.subscribe();
-        }
-    });
-    respond_with(Arc::clone(&connection), respond, Arc::clone(&call), answer).await;
+    respond_with(
+        Arc::clone(&connection),
+        respond,
+        Arc::clone(&call),
+        answer.inspect(|_| answered()),
+    )
+    .await;
 }
 
 /// Sends the response that `answer` returns, unless the call ends first.

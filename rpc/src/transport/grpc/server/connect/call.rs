@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     admission::Accounts,
+    call::Subscribed,
     call::{Body, Expiry, Peer, Request},
     code::Code,
     dispatch::Dispatch as _,
@@ -176,6 +177,10 @@ impl Server<'_> {
         .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
         let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
         let mut request = head.into_request(self.peer.clone(), Body::empty());
+        parts
+            .extensions
+            .get::<Subscribed>()
+            .inspect(|it| request.set_extension(Subscribed::clone(it)));
         request.set_extension(parts.extensions);
 
         let known = request.method.descriptor();
