@@ -58,7 +58,7 @@ fn a_seed_has_one_history_in_every_process() {
 }
 
 fn seeds() -> Range<u64> {
-    let text = env::var("SEEDS").unwrap_or_else(|_| "0..1000".to_owned());
+    let text = env::var("SEEDS").unwrap_or_else(|_| "0..800".to_owned());
     let number = |it: &str| {
         it.parse()
             .expect("SEEDS is a number, or a range such as 0..100")

@@ -188,6 +188,35 @@ fn only_faults_of_the_server_eject_a_member_and_never_all() {
 }
 
 #[test]
+fn a_frozen_member_without_a_health_service_is_avoided_until_it_thaws() {
+    simulate(1, async |sim| {
+        let state = State::default();
+        let _servers = (
+            state.start(&sim, "a").await,
+            State::default().start(&sim, "b").await,
+        );
+        let client = StoreClient::connect("http://a,http://b")
+            .await?
+            .with(SECOND);
+        let failures = async || {
+            let mut count = 0;
+            for _ in 0..100 {
+                count += u32::from(client.get().await.is_err());
+                sleep(SECOND / 10).await;
+            }
+            count
+        };
+        assert_eq!(failures().await, 0);
+        sim.host("a").freeze();
+        assert!(failures().await <= 5);
+        sim.host("a").thaw();
+        state.take_calls();
+        assert!(failures().await == 0 && state.take_calls() > 25);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_server_counts_once_also_if_it_answers_with_a_status() {
     simulate(1, async |sim| {
         let server = State(Arc::new(Mutex::new((0, Some(Code::NotFound)))))

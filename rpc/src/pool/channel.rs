@@ -18,7 +18,7 @@ use super::{
     target::{HasWaiter, Target},
 };
 use crate::{
-    call::{Codec, Deliveries, Delivery, Method, Request, Response, Wait, send},
+    call::{Codec, Deliveries, Delivery, GRACE, Method, Request, Response, Wait, send},
     connection::ChannelState,
     connection::Destination,
     dispatch::{BoxFuture, Connect, Dispatch},
@@ -332,8 +332,9 @@ impl<C: Connect> PooledChannel<C> {
     }
 }
 
-/// Time for which the calls of `connect` wait for the restart of a server.
-pub(crate) const RESTART_TIME: Duration = Duration::from_secs(3);
+/// Time for which the calls of `connect` wait for the restart of a server. One slow client can make
+/// the shutdown last its whole grace period.
+pub(crate) const RESTART_TIME: Duration = GRACE.saturating_add(Duration::from_secs(3));
 
 impl<C: Connect> Dispatch for PooledChannel<C> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {

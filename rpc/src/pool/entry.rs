@@ -440,11 +440,13 @@ async fn dial_and_watch<C: Connect>(
             Ok(result) => (result, began.elapsed() >= REFUSED_WITHIN),
             Err(_) => (Err(Status::unavailable(no_answer(limit))), true),
         };
-        let until = retries.silent_until.filter(|_| is_silent);
+        let until = if is_silent {
+            retries.silent_until
+        } else {
+            retries.refused_until
+        };
         match result {
-            Err(status)
-                if status.code() == Code::Unavailable
-                    && Some(Instant::now()) < until.max(retries.refused_until) => {}
+            Err(status) if status.code() == Code::Unavailable && Some(Instant::now()) < until => {}
             result => break result,
         }
         if !is_silent {
@@ -497,22 +499,26 @@ async fn dial_and_watch<C: Connect>(
     }
 }
 
-/// Asks a member of a group for its health, until it turns out to have no such service. A stream of
-/// `Watch` would hold a place in the server's limits, and delay its shutdown.
+/// Asks a member of a group for its health. A member without that service is asked only to see whether
+/// it still answers. A stream of `Watch` would hold a place in the server's limits, and delay its
+/// shutdown.
 async fn check_health<C: Connect>(
     entry: &Weak<Entry<C>>,
     connection: &C::Connection,
     events: &Events,
 ) -> Option<()> {
+    let mut has_service = true;
     loop {
-        if events.checks_health.load(Ordering::Relaxed) {
+        if events.checks_health.load(Ordering::Relaxed)
+            && (has_service || entry.upgrade()?.lock().outlier.is_in_doubt)
+        {
             let is_serving = C::is_serving(connection).await;
             entry
                 .upgrade()?
                 .lock()
                 .outlier
                 .reported(is_serving != Some(false));
-            is_serving?;
+            has_service = is_serving.is_some();
         }
         events.check_due.notified().await;
     }
@@ -619,6 +625,7 @@ impl<C: Connect> Drop for Lease<C> {
         state
             .slot
             .release(self.attempt, self.answered, Instant::now);
+        state.outlier.is_in_doubt |= self.has_failed.is_none();
         if let Some(has_failed) = self.has_failed
             && self.attempt == state.slot.attempt()
         {

@@ -17,6 +17,8 @@ pub(super) struct Outlier {
     /// Whether a call has begun since the ejection. The success of an earlier call proves nothing.
     is_on_trial: bool,
     is_not_serving: bool,
+    /// Whether a call was given up since the last health check. The server may be frozen.
+    pub(super) is_in_doubt: bool,
 }
 
 impl Outlier {
@@ -64,7 +66,7 @@ impl Outlier {
         if self.is_not_serving && is_serving {
             *self = Self::default();
         }
-        self.is_not_serving = !is_serving;
+        (self.is_not_serving, self.is_in_doubt) = (!is_serving, !is_serving);
     }
 
     fn eject(&mut self, now: Instant) {

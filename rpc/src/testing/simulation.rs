@@ -1,6 +1,7 @@
 //! [`simulate`]: runs servers and clients on virtual time and a simulated network.
 
 use std::{
+    any::Any,
     fmt,
     future::poll_fn,
     ops::Range,
@@ -11,7 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use tokio::{runtime::Builder, sync::mpsc, task::JoinHandle};
+use tokio::{runtime::Builder, task::JoinHandle};
 
 use crate::{
     platform::{
@@ -29,7 +30,7 @@ use crate::{
 /// [guide](crate::guide::testing) has an example, and lists what is simulated.
 ///
 /// # Panics
-/// Panics if the test returns an error, if the test or a task of [`Host::spawn`] panics, or if the test has
+/// Panics if the test returns an error, if the test or a task of [`spawn`] or [`Host::spawn`] panics, or if the test has
 /// not ended after a simulated day. The seed and the [timeline](Simulation::timeline) are printed first.
 ///
 /// Also panics inside a tokio runtime: use `#[test]`, not `#[tokio::test]`.
@@ -47,11 +48,9 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
     let afterwards = random_u64();
     seed_thread(seed);
     let world = runtime.block_on(async { World::new() });
-    let (panics, mut panicked) = mpsc::unbounded_channel();
     let simulation = Simulation {
         world: Arc::clone(&world),
         seed,
-        panics,
     };
     let process = world.host("test");
     let entered = process.enter();
@@ -60,7 +59,7 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
             let mut test = Box::pin(timeout(MAX_TIME, process.run(test(simulation))));
             let (mut timer, mut now, mut steps) = (pin!(sleep(Duration::ZERO)), Instant::now(), 0);
             poll_fn(|cx| {
-                if let std::task::Poll::Ready(Some(host)) = panicked.poll_recv(cx) {
+                if let Some(host) = world.panicked.get() {
                     panic!("a task of the host {host:?} has panicked");
                 }
                 steps = if now.elapsed().is_zero() {
@@ -81,6 +80,7 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
         })
     }));
     if !matches!(result, Ok(Ok(Ok(_)))) {
+        runtime.block_on(async { world.host("test").note("fails") });
         eprintln!(
             "{}the simulation has failed with seed {seed}",
             world.timeline()
@@ -101,7 +101,19 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
 /// simulation, this is `tokio::spawn`.
 #[track_caller]
 pub fn spawn<F: Future<Output: Send> + Send + 'static>(future: F) -> JoinHandle<F::Output> {
-    platform::spawn(future)
+    platform::spawn(AssertUnwindSafe(future).catch_unwind().map(|result| {
+        let process = Process::current();
+        let output = result.unwrap_or_else(|panic| {
+            process.iter().for_each(|it| it.report_panic());
+            resume_unwind(panic)
+        });
+        if let (Some(process), Some(Err(status))) =
+            (process, (&output as &dyn Any).downcast_ref::<Result<()>>())
+        {
+            process.note(format!("a task ends with {status}"));
+        }
+        output
+    }))
 }
 
 /// The hosts and the network of [`simulate`]. Clones share them.
@@ -111,7 +123,6 @@ pub fn spawn<F: Future<Output: Send> + Send + 'static>(future: F) -> JoinHandle<
 pub struct Simulation {
     world: Arc<World>,
     seed: u64,
-    panics: mpsc::UnboundedSender<String>,
 }
 
 impl Simulation {
@@ -222,8 +233,20 @@ pub struct Host {
 impl Host {
     /// Runs a future on this host, and waits for it. The servers and channels that it creates belong to
     /// the host.
+    ///
+    /// # Panics
+    /// Panics if the host crashes first. Use [`spawn`](Self::spawn) for programs that a crash should end.
     pub async fn run<F: IntoFuture>(&self, future: F) -> F::Output {
-        self.process().run(future.into_future()).await
+        let (process, mut future) = (self.process(), pin!(future.into_future()));
+        self.process()
+            .run(poll_fn(|cx| {
+                assert!(
+                    process.is_alive(),
+                    "the host {self} has crashed during `run`; use `spawn` instead"
+                );
+                future.as_mut().poll(cx)
+            }))
+            .await
     }
 
     /// Starts a task on this host. A crash aborts the task, and a panic in it fails the simulation.
@@ -232,17 +255,8 @@ impl Host {
         &self,
         future: F,
     ) -> JoinHandle<F::Output> {
-        let (_entered, host) = (self.process().enter(), self.clone());
-        spawn(
-            AssertUnwindSafe(future.into_future())
-                .catch_unwind()
-                .map(move |result| {
-                    result.unwrap_or_else(|panic| {
-                        let _ = host.simulation.panics.send(host.to_string());
-                        resume_unwind(panic)
-                    })
-                }),
-        )
+        let _entered = self.process().enter();
+        spawn(future.into_future())
     }
 
     /// Returns a secret key that stays the same after a crash, like that in a key file.

@@ -36,6 +36,8 @@ pub(crate) struct World {
     driver: AtomicWaker,
     ids: AtomicU64,
     timeline: Mutex<String>,
+    /// The host on which a task of the test has panicked.
+    pub(crate) panicked: OnceLock<String>,
     /// The ports and connections. `port` defines their type.
     pub(super) network: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
 }
@@ -73,6 +75,7 @@ impl World {
             driver: AtomicWaker::new(),
             ids: AtomicU64::new(0),
             timeline: Mutex::default(),
+            panicked: OnceLock::new(),
             network: Mutex::default(),
         })
     }
@@ -215,7 +218,7 @@ impl Process {
         Ipv4Addr::from(0xC612_0001 + self.host as u32).into()
     }
 
-    pub(super) fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         self.is_alive.load(Relaxed)
     }
 
@@ -235,6 +238,7 @@ impl Process {
         self.is_frozen.store(false, Relaxed);
         lock(&self.world.hosts)[self.host] = Self::new(&self.world, self.host, &self.name);
         let tasks = mem::take(&mut *lock(&self.tasks));
+        tasks.values().for_each(Wake::wake_by_ref);
         tasks
             .values()
             .filter_map(|it| it.abort.get())
@@ -247,6 +251,12 @@ impl Process {
             .values()
             .map(|it| it.origin.to_string())
             .collect()
+    }
+
+    /// Fails the simulation.
+    pub(crate) fn report_panic(&self) {
+        self.world.panicked.get_or_init(|| self.name.clone());
+        self.world.driver.wake();
     }
 
     /// Adds a line to the timeline.

@@ -50,7 +50,7 @@ use crate::{
 ///
 /// Connections to relays and over gRPC follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 ///
-/// After the server has closed a working connection, calls wait up to three seconds for its restart.
+/// After the server has closed a working connection, calls wait up to eight seconds for its restart.
 /// [`Channel::close`] ends the channel without losing one-way calls.
 ///
 /// Each call of this function opens sockets of its own. Connect once, and clone the channel for all clients of the same server.
