@@ -189,3 +189,16 @@ fn a_hub_calls_ten_agents_for_a_minute() {
     });
     println!("a simulated minute took {:?}", began.elapsed());
 }
+
+#[test]
+fn a_timer_fires_after_a_nested_future_was_woken() {
+    simulate(1, async |sim| {
+        let (host, hangs) = (sim.host("a"), async {
+            sleep(SECOND).await;
+            std::future::pending::<()>().await
+        });
+        timeout(2 * SECOND, host.run(hangs)).await.unwrap_err();
+        assert_eq!(sim.elapsed(), 2 * SECOND);
+        Ok(())
+    });
+}

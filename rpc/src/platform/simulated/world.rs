@@ -130,13 +130,14 @@ impl World {
         // tokio's `watch` wakes its receivers in a random order, so the seed must decide the order
         // here. Different seeds then also try different schedules.
         let mut woken = mem::take(&mut *lock(&self.woken));
+        // Registered first, because a task that runs within another one queues that one.
+        self.driver.register(cx.waker());
         woken.sort_by_key(|task| task.id);
         while !woken.is_empty() {
             let task = woken.swap_remove((random_u64() % woken.len() as u64) as usize);
             task.is_woken.store(false, Relaxed);
             task.waker.wake();
         }
-        self.driver.register(cx.waker());
         if let Some(((next, _), _)) = lock(&self.events).first_key_value() {
             timer.as_mut().reset(*next);
             if timer.poll(cx).is_ready() {
