@@ -2,8 +2,12 @@
 
 use crate::{method::Priority, wire::limits::MAX_PAYLOAD_BYTES};
 
-/// Maximum number of concurrent calls of a client until the server's hello announces the server's own limit.
+/// Default limit of a server for the concurrent calls on a connection.
 pub const DEFAULT_MAX_CALLS: u32 = 1024;
+
+/// Maximum number of concurrent calls until the hello announces the server's limit. Even with the
+/// lowest limit, a server tolerates these and the critical calls.
+pub(super) const CALLS_BEFORE_HELLO: usize = 56;
 
 /// Maximum number of lanes that a client opens for calls of one priority while the path loses packets.
 pub const MAX_LANES: usize = 8;

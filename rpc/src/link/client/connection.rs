@@ -17,6 +17,7 @@ use crate::{
     connection::{Lifecycle, Phase},
     link::{
         io::{CloseCode, Link},
+        limits::DEFAULT_MAX_CALLS,
         server::CallCount,
         services::Services,
     },
@@ -138,7 +139,11 @@ impl<L: Link> Connection<L> {
     }
 
     pub(crate) fn max_calls(&self) -> usize {
-        self.state().places.limit()
+        if self.has_hello() {
+            self.state().places.limit()
+        } else {
+            DEFAULT_MAX_CALLS as usize
+        }
     }
 
     pub(crate) fn is_silent(&self) -> bool {

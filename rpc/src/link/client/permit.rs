@@ -137,10 +137,22 @@ fn release<L: Link>(state: &State<L>, place: Place) {
         Place::Reserved => state.reserve.leave(),
         Place::Nested => state.duplex.iter().for_each(|it| it.nested.leave()),
     }
+    if let Some(duplex) = &state.duplex
+        && !state.is_busy()
+    {
+        duplex.served.on_own_calls_ended.notify_one();
+    }
 }
 
 /// Returns the status of a call that received no permit before its deadline.
 pub(super) fn limit_status<L: Link>(state: &State<L>, method: &Method) -> Status {
+    if state.services().is_none() {
+        let (path, peer) = (method.path(), state.link.peer());
+        return Status::deadline_exceeded(format!(
+            "{path}: not sent within its deadline, because {peer} has sent no hello"
+        ))
+        .with_not_accepted();
+    }
     Status::deadline_exceeded(format!(
         "{}: not sent within its deadline, because {} calls are in flight on the connection to {}: that is the server's limit \
          (`Limits::max_calls`)",

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::task::AbortHandle;
+use tokio::{sync::Notify, task::AbortHandle};
 
 use crate::{
     admission::{Account, Accounts, Full, Rank},
@@ -49,6 +49,8 @@ pub struct CallCount {
     calls: AtomicUsize,
     limit: usize,
     accounts: Option<Arc<Accounts>>,
+    /// Notified when the last call in the other direction has ended.
+    pub(crate) on_own_calls_ended: Notify,
 }
 
 impl CallCount {
@@ -59,6 +61,7 @@ impl CallCount {
             calls: AtomicUsize::new(0),
             limit,
             accounts: None,
+            on_own_calls_ended: Notify::const_new(),
         }
     }
 

@@ -20,7 +20,7 @@ use crate::{
         silence,
         stream::{FrameReader, ReadError},
     },
-    platform::{Instant, JoinSet, sleep, sleep_until, timeout_at},
+    platform::{Instant, JoinSet, sleep, sleep_until},
     status::OneLine,
     wire::{FrameType, Hello, WireError},
 };
@@ -97,11 +97,11 @@ async fn shut_down<L: Link, D: Dispatch>(
                 streams.spawn(serve_stream(Arc::clone(state), send, recv));
             }
             ended = streams.join_next() => if ended.is_none() {
-                own_calls_end(state, until).await;
                 break (state.drained_code(), "the server has shut down");
             },
+            () = state.calls.peer_calls.on_own_calls_ended.notified() => state.end_lanes_if_drained(),
             // The subscriber may be asleep, and would acknowledge neither the end of a lane nor a call.
-            () = state.on_cut.notified() => if state.is_drained() && !state.is_calling() && !answers(state, STRAGGLER_TIME).await {
+            () = state.on_cut.notified() => if state.is_drained() && !answers(state, STRAGGLER_TIME).await {
                 break (CloseCode::Shutdown, "the server shuts down");
             },
             () = sleep_until(until) => {
@@ -138,19 +138,6 @@ async fn shut_down<L: Link, D: Dispatch>(
 
 /// Time in which a subscriber must answer after its stream was cut.
 const STRAGGLER_TIME: Duration = Duration::from_millis(500);
-
-/// Waits for the calls of this side to the client, which drains too.
-async fn own_calls_end<L: Link, D: Dispatch>(state: &State<L, D>, until: Instant) {
-    let idle = async {
-        while state.is_calling() {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    select! {
-        _ = timeout_at(until, idle) => {}
-        _ = state.link.closed() => {}
-    }
-}
 
 /// Accepts a one-way stream, unless such streams carry the responses to calls of this side.
 async fn stray_stream<L: Link, D: Dispatch>(state: &State<L, D>) -> Result<L::Recv, Broken> {

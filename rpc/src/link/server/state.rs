@@ -57,6 +57,7 @@ pub(super) struct State<L: Link, D> {
     /// Send queues of the lanes that are open.
     lanes: Mutex<Vec<Weak<Outbox>>>,
     is_draining: AtomicBool,
+    is_drained: AtomicBool,
     /// Whether a lane ended before the client had acknowledged all responses.
     has_lost_responses: AtomicBool,
     /// Notified when a subscriber has not taken the end of its stream in time.
@@ -85,6 +86,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             direction: Mutex::new(direction),
             lanes: Mutex::default(),
             is_draining: AtomicBool::new(false),
+            is_drained: AtomicBool::new(false),
             has_lost_responses: AtomicBool::new(false),
             on_cut: Notify::new(),
         }
@@ -103,7 +105,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     }
 
     /// Returns whether this side has calls in flight to the client.
-    pub(super) fn is_calling(&self) -> bool {
+    fn is_calling(&self) -> bool {
         matches!(&*self.direction(), Direction::Both(_, is_busy) if is_busy())
     }
 
@@ -267,9 +269,21 @@ impl<L: Link, D: Dispatch> State<L, D> {
         self.is_draining.load(Ordering::Acquire)
     }
 
-    /// Returns whether the server is shutting down and no call is in flight.
+    /// Returns whether the server is shutting down and the calls in both directions have ended.
+    ///
+    /// The lanes end then, and not earlier: a late call on an ended lane waits for the end of the
+    /// connection to learn that it has not begun. For the same reason, later calls of this side do not count.
     pub(super) fn is_drained(&self) -> bool {
-        self.is_draining() && self.calls.len() == 0
+        self.is_draining() && self.calls.len() == 0 && {
+            let is_idle = !self.is_calling();
+            self.is_drained.fetch_or(is_idle, Ordering::Relaxed) || is_idle
+        }
+    }
+
+    pub(super) fn end_lanes_if_drained(&self) {
+        if self.is_drained() {
+            self.lanes().iter().for_each(|lane| lane.wake());
+        }
     }
 
     /// Records that a lane has ended before the client had acknowledged all responses.
@@ -324,9 +338,6 @@ impl<L: Link, D: Dispatch> ActiveCall<L, D> {
 impl<L: Link, D: Dispatch> Drop for ActiveCall<L, D> {
     fn drop(&mut self) {
         self.state.calls.end(self.id, self.serial, self.place);
-        if self.state.is_drained() {
-            // The lanes end when nothing is in flight.
-            self.state.lanes().iter().for_each(|lane| lane.wake());
-        }
+        self.state.end_lanes_if_drained();
     }
 }
