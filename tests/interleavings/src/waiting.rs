@@ -9,12 +9,7 @@ use shuttle::{
     thread,
 };
 
-use self::{
-    changes::Changes,
-    log_limiter::LogLimiter,
-    places::Places,
-    recall::Recall,
-};
+use self::{changes::Changes, log_limiter::LogLimiter, places::Places, recall::Recall};
 use crate::check;
 
 checked!(changes);
