@@ -1,7 +1,8 @@
 //! Agents dial a hub, and the hub calls them. The agents need no open port, so they work behind NAT.
 //!
 //! `cargo run --example fleet` runs a hub and three agents. To run them as processes, which you can
-//! stop and start in any order, add `-- hub` or `-- agent TICKET NAME`.
+//! stop and start in any order, add `-- hub` or `-- agent TICKET NAME`. `blixard inspect TICKET` answers
+//! the keys that follow `hub`.
 
 use std::{
     env,
@@ -10,16 +11,18 @@ use std::{
 
 use blixard_rpc::{
     Context, Result, Status, Streaming, iroh_service,
+    middleware::Allow,
     peers::{ConnectedPeers, PeerEvent, Session},
     serve,
     status::OneLine,
+    transport::iroh::EndpointId,
 };
 use tokio::time::{sleep, timeout};
 
 /// Served by the hub.
 #[iroh_service(package = "fleet.v1")]
 trait Hub {
-    async fn greet(&self, cx: &Context) -> Result<String>;
+    async fn login(&self, cx: &Context) -> Result<String>;
 }
 
 /// Offered by each agent.
@@ -35,9 +38,10 @@ trait Agent {
 struct Reception;
 
 impl Hub for Reception {
-    async fn greet(&self, cx: &Context) -> Result<String> {
+    async fn login(&self, cx: &Context) -> Result<String> {
         // A handler can call its caller.
         let name = AgentClient::new(cx.caller()).with(cx).name().await?;
+        cx.session()?.set(Name(OneLine(&name).to_string()));
         Ok(format!("welcome, {name}"))
     }
 }
@@ -75,15 +79,21 @@ async fn agent(ticket: String, name: String) -> Result<()> {
         name: name.clone(),
         started: Instant::now(),
     });
-    let hub = HubClient::connect(ticket).offer(machine).lazy().await?;
+    let own = name.clone();
+    // This runs on each new connection, before any other call.
+    let login = async move |to| {
+        let greeting = HubClient::new(to).login(&Context::background()).await?;
+        println!("{own}: the hub says {greeting:?}");
+        Ok(())
+    };
+    let hub = HubClient::connect(ticket)
+        .offer(machine)
+        .on_connect(login)
+        .lazy()
+        .await?;
     let mut states = hub.channel().states();
     while let Some(state) = states.next().await {
         println!("{name}: {state}");
-        if state.is_connected()
-            && let Ok(greeting) = hub.greet(&Context::background()).await
-        {
-            println!("{name}: the hub says {greeting:?}");
-        }
     }
     Ok(())
 }
@@ -109,7 +119,7 @@ async fn watch(peers: ConnectedPeers) {
 async fn follow(session: Session) -> Result<()> {
     let agent = AgentClient::new(session.channel());
     let name = OneLine(agent.name().await?).to_string();
-    session.set(Name(name.clone()));
+
     let mut lines = agent.logs().await?;
     while let Some(line) = lines.next().await {
         println!("hub: log of {name}: {}", OneLine(line?));
@@ -146,8 +156,17 @@ async fn main() -> Result<()> {
     let hub = serve(HubServer::new(Reception));
     match &env::args().skip(1).collect::<Vec<_>>()[..] {
         [role, ticket, name] if role == "agent" => agent(ticket.clone(), name.clone()).await,
-        [role] if role == "hub" => {
-            let hub = hub.key_file("fleet-hub.key").spawn().await?;
+        [role, operators @ ..] if role == "hub" => {
+            let key = |it: &String| {
+                it.parse()
+                    .map_err(|_| Status::invalid_argument(format!("{it:?} is not a key")))
+            };
+            let operators: Vec<EndpointId> = operators.iter().map(key).collect::<Result<_>>()?;
+            let hub = hub
+                .inspect(Allow::peers(operators))
+                .key_file("fleet-hub.key")
+                .spawn()
+                .await?;
             println!("{}", hub.ticket());
             tokio::spawn(watch(hub.peers().clone()));
             tokio::spawn(survey(hub.peers().clone()));
@@ -164,7 +183,7 @@ async fn main() -> Result<()> {
             Ok(())
         }
         _ => Err(Status::invalid_argument(
-            "usage: fleet [hub | agent TICKET NAME]",
+            "usage: fleet [hub [OPERATOR_KEY..] | agent TICKET NAME]",
         )),
     }
 }

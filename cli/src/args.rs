@@ -7,8 +7,8 @@ use clap_complete::Shell;
 
 use crate::{
     commands::{
-        Bench, Call, Describe, Discover, Doctor, Expose, Health, Import, Key, List, Ping, Proxy,
-        Target, Ticket,
+        Bench, Call, Describe, Discover, Doctor, Expose, Health, Import, Inspect, Key, List, Ping,
+        Proxy, Target, Ticket,
     },
     error::{Error, Result},
     output::Output,
@@ -98,6 +98,7 @@ pub(crate) enum Command {
     Health(Health),
     Ping(Ping),
     Doctor(Doctor),
+    Inspect(Inspect),
     Discover(Discover),
     Bench(Bench),
     Proxy(Proxy),
@@ -141,6 +142,7 @@ impl Command {
             Self::Health(command) => command.run(output).await,
             Self::Ping(command) => command.run(output).await,
             Self::Doctor(command) => command.run(output).await,
+            Self::Inspect(command) => command.run(output).await,
             Self::Discover(command) => command.run(output).await,
             Self::Bench(command) => command.run(output).await,
             Self::Proxy(command) => command.run(output).await,

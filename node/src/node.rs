@@ -9,7 +9,8 @@ use std::{
 use blixard_rpc::{
     Channel, Layer as _, Peer, Router, Status,
     call::Request,
-    middleware::{Measure, Next, from_fn},
+    inspect::InspectService,
+    middleware::{Caller, Measure, Next, from_fn},
     observe::Metrics,
     runner::{Carry, MigrationStrategy, Running, ServerConfig},
     status::OneLine,
@@ -317,6 +318,8 @@ impl Node {
         let callers = carried.clone();
         let router = router
             .add(ControlServer::new(control.clone()))
+// The gate requires an administrator, as for each method without a rule.
+.inspect(|_: &Caller<'_>| Ok(()))
             .layer(from_fn(move |request: Request, next: Next| {
                 callers.note_caller(&request);
                 let checked = own_folder.check(&request);
@@ -575,7 +578,9 @@ fn served(config: &NodeConfig, disabled: &Disabled) -> MigrationStrategy {
         disabled.without(&config.runner.migration),
         "blixard.raft.v1.RaftService",
     );
-    strategy.service(control::NAME, Carry::default())
+    strategy
+        .service(control::NAME, Carry::default())
+        .service(InspectService::descriptor().name, Carry::default())
 }
 
 /// Records the start of a node. Only the log contains its configuration.

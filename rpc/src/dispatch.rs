@@ -238,6 +238,25 @@ impl fmt::Display for Silent {
 
 impl std::error::Error for Silent {}
 
+/// Source of a status of [`Connect::closed`]: the server has completed the handshake only to give the
+/// reason of its refusal. This counts as a failed attempt.
+#[derive(Debug)]
+pub(crate) struct Refused;
+
+impl Refused {
+    pub(crate) fn is_source_of(status: &crate::Status) -> bool {
+        std::error::Error::source(status).is_some_and(|it| it.is::<Self>())
+    }
+}
+
+impl fmt::Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the server has refused the connection")
+    }
+}
+
+impl std::error::Error for Refused {}
+
 /// A type-erased [`Dispatch`] that is cheap to clone: the default channel of generated clients.
 #[derive(Clone)]
 pub struct Channel {

@@ -8,14 +8,15 @@
 //! | 4. [streams] | streams in both directions, and backpressure |
 //! | 5. [errors] | statuses, typed errors, deadlines and retries |
 //! | 6. [middleware] | authorization, limits, metrics and traces |
-//! | 7. [peers] | calls from a server to its clients, connection events, and logins |
-//! | 8. [groups] | calls to one or all of several servers, and discovery |
-//! | 9. [grpc] | gRPC, TLS and browsers |
-//! | 10. [other languages](languages) | clients and servers in Python and Node, over iroh |
-//! | 11. [testing] | tests without a network, and mocks |
-//! | 12. [upgrading] | changes of a service while old peers are running |
-//! | 13. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
-//! | 14. [browsers] | generated clients in a web page, with WebAssembly |
+//! | 7. [peers] | calls from a server to its clients, and connection events |
+//! | 8. [fleets] | enrolment, login, revocation, inspection, and many agents |
+//! | 9. [groups] | calls to one or all of several servers, and discovery |
+//! | 10. [grpc] | gRPC, TLS and browsers |
+//! | 11. [other languages](languages) | clients and servers in Python and Node, over iroh |
+//! | 12. [testing] | tests without a network, and mocks |
+//! | 13. [upgrading] | changes of a service while old peers are running |
+//! | 14. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
+//! | 15. [browsers] | generated clients in a web page, with WebAssembly |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 
@@ -39,6 +40,9 @@ pub mod middleware {}
 
 #[doc = include_str!("../docs/guide/peers.md")]
 pub mod peers {}
+
+#[doc = include_str!("../docs/guide/fleets.md")]
+pub mod fleets {}
 
 #[doc = include_str!("../docs/guide/groups.md")]
 pub mod groups {}

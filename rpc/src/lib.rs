@@ -120,6 +120,7 @@ pub mod discovery;
 pub mod dispatch;
 #[cfg(any(doc, doctest))]
 pub mod guide;
+pub mod inspect;
 #[cfg_attr(doc, doc(hidden))]
 pub mod link;
 pub mod message;

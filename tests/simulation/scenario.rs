@@ -267,7 +267,7 @@ impl Scenario {
                     .facts()
                     .dismissed
                     .entry((node, server))
-                    .or_insert(ledger.elapsed());
+                    .or_insert_with(|| ledger.elapsed());
             }
         });
     }
@@ -299,7 +299,7 @@ impl Scenario {
             } else {
                 dismissed
                     .entry((node, server))
-                    .or_insert(self.ledger.elapsed());
+                    .or_insert_with(|| self.ledger.elapsed());
             }
         }
     }

@@ -8,6 +8,7 @@ mod doctor;
 mod expose;
 mod health;
 mod import;
+mod inspect;
 mod key;
 mod list;
 mod ping;
@@ -17,6 +18,6 @@ mod ticket;
 
 pub(crate) use self::{
     bench::Bench, call::Call, describe::Describe, discover::Discover, doctor::Doctor,
-    expose::Expose, health::Health, import::Import, key::Key, list::List, ping::Ping, proxy::Proxy,
-    target::Target, ticket::Ticket,
+    expose::Expose, health::Health, import::Import, inspect::Inspect, key::Key, list::List,
+    ping::Ping, proxy::Proxy, target::Target, ticket::Ticket,
 };

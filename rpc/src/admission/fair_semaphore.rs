@@ -72,6 +72,22 @@ impl FairSemaphore {
         state.groups.get(group).map_or(0, |queue| queue.taken)
     }
 
+    /// Returns the number of permits that are taken, and the limit.
+    pub(crate) fn gauge(&self) -> (usize, usize) {
+        (self.state().taken, self.max)
+    }
+
+    /// Returns the most permits that one of these groups has.
+    pub(crate) fn most(&self, is_meant: fn(&ClientGroup) -> bool) -> usize {
+        self.state()
+            .groups
+            .iter()
+            .filter(|it| is_meant(it.0))
+            .map(|it| it.1.taken)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Returns whether all permits are taken, apart from the reserves.
     pub(crate) fn is_full(&self) -> bool {
         self.state().taken >= self.max

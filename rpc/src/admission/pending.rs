@@ -64,6 +64,10 @@ impl PendingConnections {
         self.max
     }
 
+    pub(crate) fn gauge(&self) -> (usize, usize) {
+        (self.state().count, self.max)
+    }
+
     /// Adds a connection on which no bytes of the client have arrived yet. The receiver gets a value if the connection is evicted.
     pub(crate) fn add(
         self: &Arc<Self>,

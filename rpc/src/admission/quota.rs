@@ -60,6 +60,11 @@ impl Quota {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// Returns the use and the limit.
+    pub(crate) fn gauge(&self) -> (usize, usize) {
+        (self.used(), self.limit)
+    }
+
     /// Returns up to which total use the quota is available to peers of this standing.
     const fn limit_of(&self, standing: Option<Standing>) -> usize {
         match standing {

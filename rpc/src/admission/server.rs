@@ -25,7 +25,7 @@ use crate::{
 pub(crate) struct Admission {
     pub(crate) quotas: Quotas,
     pub(crate) places: Arc<FairSemaphore>,
-    unknown_places: Arc<FairSemaphore>,
+    pub(crate) unknown_places: Arc<FairSemaphore>,
     known: Mutex<HashMap<ClientGroup, Weak<Accounts>>>,
     drain: watch::Sender<Option<Instant>>,
     open: watch::Sender<usize>,
@@ -108,6 +108,16 @@ impl Admission {
             false if self.places.taken(&group) >= max => Full::Peer,
             false => Full::Share,
         })
+    }
+
+    /// Returns the calls in flight of the busiest client.
+    pub(crate) fn most_calls(&self) -> usize {
+        lock(&self.known)
+            .values()
+            .filter_map(Weak::upgrade)
+            .map(|it| it.in_flight())
+            .max()
+            .unwrap_or(0)
     }
 
     pub(crate) fn connections(&self) -> usize {

@@ -7,10 +7,12 @@ mod error;
 mod execution;
 mod expiry;
 mod extensions;
+mod hook;
 #[cfg(feature = "grpc")]
 mod http_caller;
 mod kept;
 mod key_id;
+mod observer;
 mod panic;
 mod payload;
 mod peer;
@@ -37,12 +39,14 @@ pub use error::{Fallible, fails_with};
 pub(crate) use execution::Executions;
 pub(crate) use expiry::{Expiry, Side};
 pub(crate) use extensions::Extensions;
+pub(crate) use hook::Hook;
 #[cfg(feature = "grpc")]
 pub use http_caller::HttpCaller;
 pub(crate) use kept::Kept;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
+pub(crate) use observer::{Observer, counted, observe};
 pub(crate) use panic::catch;
 #[cfg(feature = "grpc")]
 pub(crate) use payload::Wish;

@@ -31,6 +31,11 @@ impl Peer {
         }
     }
 
+    /// Returns whether `other` is this peer, or has a certificate for this key.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        self == other || matches!(self, Self::Key(key) if other.key() == Some(key))
+    }
+
     /// Returns the certificate of the peer, if the peer has proved that it holds one.
     #[must_use]
     pub const fn certificate(&self) -> Option<&Certificate> {

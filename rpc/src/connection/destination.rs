@@ -33,7 +33,7 @@ struct Node {
     settled: Notify,
     changed: Notify,
     closing: Notify,
-    subscribers: Mutex<Vec<Weak<Node>>>,
+    subscribers: Mutex<Vec<Weak<Self>>>,
     /// New connections that a reader of [`Destination::states`] has not seen.
     unread: Option<Mutex<VecDeque<ChannelState>>>,
 }

@@ -20,7 +20,7 @@ pub(crate) struct Lifecycle {
     phase: Mutex<Phase>,
     /// Written under the lock. It spares each call on a healthy connection that lock.
     is_ready: AtomicBool,
-    since: Instant,
+    pub(crate) since: Instant,
     pub(crate) destination: Destination,
 }
 

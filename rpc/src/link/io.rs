@@ -89,6 +89,11 @@ pub trait Link: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Returns the interval at which packets arrive on an idle connection.
+    fn keep_alive(&self) -> Duration {
+        KEEP_ALIVE
+    }
+
     /// Checks whether a silent peer is known to have exited, before [`max_silence`](Self::max_silence) has passed.
     fn is_gone(&self) -> impl Future<Output = bool> + Send {
         std::future::ready(false)
@@ -105,6 +110,9 @@ pub trait Link: Clone + Send + Sync + 'static {
         SPARE_STREAMS
     }
 }
+
+/// Default of [`Link::keep_alive`].
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_millis(1100);
 
 /// Default of [`Link::spare_streams`].
 pub(super) const SPARE_STREAMS: usize = 64;
@@ -227,3 +235,6 @@ pub enum CloseCode {
 /// Application error code with which a server closes the connection of a peer that may not call any method. Calls without an answer were
 /// never begun.
 pub const UNKNOWN_PEER_CODE: u32 = 6;
+
+/// A server that refuses a connection closes it with the sum of this number and a status code.
+pub(crate) const REFUSED_CODE: u32 = 256;

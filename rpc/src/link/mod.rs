@@ -43,7 +43,7 @@ pub use budget::Peaks;
 pub(crate) use client::Offering;
 pub use client::{Connection, LivenessConfig};
 pub use drain::Drain;
-#[cfg(feature = "grpc")]
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use drain::drain_begins;
 pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode, UNKNOWN_PEER_CODE};
 pub use limits::{
@@ -57,6 +57,8 @@ pub use services::Services;
 #[cfg(feature = "iroh")]
 pub(crate) use silence::MAX_SILENCE;
 
+#[cfg(feature = "iroh")]
+pub(crate) use io::{KEEP_ALIVE, REFUSED_CODE};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use replay::{Replay, replay};

@@ -6,7 +6,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use super::io::Link;
+use super::io::{KEEP_ALIVE, Link};
 use crate::platform::{Instant, sleep, timeout};
 
 /// Default time after which the connection to a silent peer is closed. After an outage of 30 seconds,
@@ -15,6 +15,11 @@ pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(75);
 
 /// Interval of the checks for new packets. A silent peer is detected up to this much later than the timeout.
 const STEP: Duration = Duration::from_millis(875);
+
+/// Returns [`STEP`], stretched like the keep-alives of the link.
+fn step_of(link: &impl Link) -> Duration {
+    STEP.mul_f64(link.keep_alive().div_duration_f64(KEEP_ALIVE).max(1.0))
+}
 
 /// Number of silent steps after which this side sends a packet that the peer acknowledges.
 ///
@@ -49,7 +54,10 @@ pub(super) async fn silent<L: Link>(
     if link.max_silence().is_none() {
         return std::future::pending().await;
     }
-    let mut silence = Silence::new(heard(), link.network_changes());
+    let mut silence = Silence {
+        step: step_of(link),
+        ..Silence::new(heard(), link.network_changes())
+    };
     loop {
         let began = Instant::now();
         let mut checks = if silence.has_network_changed() {
@@ -57,7 +65,7 @@ pub(super) async fn silent<L: Link>(
         } else {
             1
         };
-        let wait = STEP / checks;
+        let wait = silence.step / checks;
         let step = async {
             while checks > 0 {
                 sleep(wait).await;
@@ -73,7 +81,7 @@ pub(super) async fn silent<L: Link>(
         let ((), is_gone) = tokio::join!(step, is_gone);
         // If timers are late in this process, so is the task that receives packets.
         let now = Instant::now();
-        let is_late = now - began > STEP + STEP / 2;
+        let is_late = now - began > silence.step + STEP / 2;
         silence.step(heard(), link.network_changes(), is_late, now);
         let silent = silence.length();
         let allowed = link.max_silence().unwrap_or(Duration::MAX).max(at_least);
@@ -98,7 +106,7 @@ pub(super) async fn while_heard<T>(
     let (mut left, mut excused, mut received) = (limit, MAX_SILENCE, None);
     loop {
         // Keep-alives arrive at least once in this time.
-        let wait = left.min(STEP * PROBE_AFTER);
+        let wait = left.min(step_of(link) * PROBE_AFTER);
         if let Ok(output) = timeout(wait, &mut future).await {
             return Some(output);
         }
@@ -121,6 +129,7 @@ pub(super) async fn while_heard<T>(
 pub(super) struct Silence {
     received: u64,
     steps: u32,
+    step: Duration,
     /// Number of network changes of this side at the last step.
     changes: u64,
     /// Number of network changes of this side that certainly precede the last received packet.
@@ -135,6 +144,7 @@ impl Silence {
         Self {
             received,
             steps: 0,
+            step: STEP,
             changes,
             changes_before_packet: changes,
             settles_at: None,
@@ -162,7 +172,12 @@ impl Silence {
     }
 
     pub(super) fn length(&self) -> Duration {
-        STEP * self.steps
+        self.step * self.steps
+    }
+
+    /// Returns the length including the step in which the last packet has arrived.
+    pub(super) fn max_length(&self) -> Duration {
+        self.length() + self.step
     }
 
     /// Returns whether the peer has left a probe unanswered.

@@ -8,7 +8,8 @@ use crate::{
     dispatch::{Dispatch, Layer},
     metadata::Metadata,
     method::MethodDescriptor,
-    status::Result,
+    peers::Session,
+    status::{Result, Status},
 };
 
 /// Decides for each call whether it is permitted, before any request message is read. The decision also applies to methods that do not
@@ -53,12 +54,36 @@ where
     }
 }
 
+/// An [`Authorizer`] that permits all calls of certain peers, and no others.
+#[derive(Clone, Debug)]
+pub struct Allow(Vec<Peer>);
+
+impl Allow {
+    /// Permits these peers. A key includes the certificates for that key.
+    pub fn peers(peers: impl IntoIterator<Item: Into<Peer>>) -> Self {
+        Self(peers.into_iter().map(Into::into).collect())
+    }
+}
+
+impl Authorizer for Allow {
+    async fn authorize(&self, caller: &Caller<'_>) -> Result<()> {
+        let peer = caller.peer();
+        if self.0.iter().any(|it| it.includes(peer)) {
+            return Ok(());
+        }
+        Err(Status::permission_denied(format!(
+            "{peer} is not among the peers that may call this method"
+        )))
+    }
+}
+
 /// A caller and the method that it wants to call.
 #[derive(Debug)]
 pub struct Caller<'a> {
     peer: &'a Peer,
     method: &'a Method,
     metadata: &'a Metadata,
+    session: Option<&'a Session>,
 }
 
 impl Caller<'_> {
@@ -84,6 +109,14 @@ impl Caller<'_> {
     #[must_use]
     pub const fn metadata(&self) -> &Metadata {
         self.metadata
+    }
+
+    /// Returns the connection of the caller, with the values that its admission or its login has set.
+    ///
+    /// # Errors
+    /// Returns the error of [`Context::session`](crate::Context::session).
+    pub fn session(&self) -> Result<&Session> {
+        self.session.ok_or_else(Session::unknown)
     }
 }
 
@@ -129,6 +162,7 @@ impl<D: Dispatch, A: Authorizer> Dispatch for Authorized<D, A> {
                 peer,
                 method,
                 metadata,
+                session: request.extension(),
             })
             .await?;
         self.inner.dispatch(request).await

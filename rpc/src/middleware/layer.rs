@@ -71,4 +71,4 @@ macro_rules! as_inner {
     };
 }
 
-pub(super) use as_inner;
+pub(crate) use as_inner;

@@ -8,13 +8,10 @@ use std::{
     },
 };
 
-use super::{
-    layer::as_inner,
-    observer::{Observer, observe},
-};
+use super::layer::as_inner;
 use crate::{
     admission::{Place, Places},
-    call::{Expiry, Method, Request, Response, Side, Unsent},
+    call::{Expiry, Method, Observer, Request, Response, Side, Unsent, observe},
     code::Code,
     dispatch::{Dispatch, Layer},
     platform::Instant,

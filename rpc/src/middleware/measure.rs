@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{
-    layer::as_inner,
-    observer::{Observer, counted, observe},
-};
+use super::layer::as_inner;
 use crate::{
-    call::{Request, Response},
+    call::{Observer, Request, Response, counted, observe},
     code::Code,
     dispatch::{Channel, Dispatch, Layer},
     observe::{MethodMetrics, Metrics, Side},

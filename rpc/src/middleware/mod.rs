@@ -9,7 +9,6 @@ mod function;
 mod layer;
 mod limit;
 mod measure;
-mod observer;
 mod retry;
 #[cfg_attr(
     not(any(
@@ -27,7 +26,7 @@ mod trace;
 #[cfg(test)]
 mod tests;
 
-pub use authorize::{Authorize, Authorized, Authorizer, Caller};
+pub use authorize::{Allow, Authorize, Authorized, Authorizer, Caller};
 pub use deadline::{Deadline, Deadlined};
 pub use function::{ByFn, FromFn, Next, from_fn};
 pub use layer::Stack;
@@ -38,3 +37,5 @@ pub use trace::{Trace, Traced};
 
 #[cfg(feature = "grpc")]
 pub use self::tower::{FromTower, from_tower};
+#[cfg(feature = "iroh")]
+pub(crate) use layer::as_inner;

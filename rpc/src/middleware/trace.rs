@@ -2,13 +2,9 @@
 
 use tracing::{Span, field};
 
-use super::{
-    layer::as_inner,
-    observer::{Observer, observe},
-    telemetry,
-};
+use super::{layer::as_inner, telemetry};
 use crate::{
-    call::{Request, Response},
+    call::{Observer, Request, Response, observe},
     code::Code,
     dispatch::{Dispatch, Layer},
     observe::{Side, TraceContext, names},

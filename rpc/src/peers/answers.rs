@@ -78,7 +78,7 @@ impl<M, T, E> Answers<'_, M, T, E> {
         StreamExt::collect(self).await
     }
 
-    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<(M, Result<T, E>, ServerId)>> {
+    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<Answer<M, T, E>>> {
         let room = self.concurrency.saturating_sub(self.in_flight.len());
         self.in_flight.extend(self.unsent.by_ref().take(room));
         self.in_flight.poll_next_unpin(cx)
@@ -159,3 +159,5 @@ impl<M, T, E> fmt::Debug for Answers<'_, M, T, E> {
 
 /// Default number of calls in flight. All members of a `Group` are then called at once.
 const CONCURRENCY: usize = 256;
+
+type Answer<M, T, E> = (M, Result<T, E>, ServerId);

@@ -1,7 +1,7 @@
 //! [`ConnectedPeers`]: the open connections of a server, and their events.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fmt,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
@@ -9,9 +9,9 @@ use std::{
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use super::session::{Offer, Session};
+use super::{activity::Activity, journal::Journal, session::Session};
 use crate::{
-    call::{Peer, Standing},
+    call::Peer,
     connection::Events,
     connection::{Destination, NetworkPath},
     size_limits::SizeLimits,
@@ -36,7 +36,11 @@ type Filter = dyn Fn(&Peer) -> bool + Send + Sync;
 
 #[derive(Default)]
 struct State {
-    /// The sessions of each peer, oldest first. The number orders the peers by their arrival.
+    /// All connections by their numbers, including those that are not admitted or not listed.
+    open: BTreeMap<u64, Session>,
+    revoked: HashMap<Peer, Status>,
+    journal: Option<Arc<Journal>>,
+    /// The listed sessions of each peer, oldest first. The number orders the peers by their arrival.
     sessions: HashMap<Peer, (u64, Vec<Session>)>,
     arrivals: u64,
     /// These outlast their connections, so that a later flush reports the calls that were lost.
@@ -75,8 +79,10 @@ impl ConnectedPeers {
         Self::default()
     }
 
-    /// Creates a list of those peers that `accept` accepts when they connect. Others are still
-    /// served.
+    /// Creates a list of those peers that `accept` accepts. Others are still served, so that they can
+    /// enrol, and are listed within a second once `accept` accepts them.
+    ///
+    /// A connection stays listed until it ends. Use [`revoke`](Self::revoke) to end it.
     pub fn only(accept: impl Fn(&Peer) -> bool + Send + Sync + 'static) -> Self {
         Self {
             only: Some(Arc::new(accept)),
@@ -119,12 +125,83 @@ impl ConnectedPeers {
         Events::new(open.chain(later))
     }
 
-    /// [Closes](Session::close) all connections of a peer, and returns their number.
+    /// [Closes](Session::close) all connections of a peer, listed or not, and returns their number. A key
+    /// includes the certificates for that key. The peer may connect again.
     pub fn close(&self, peer: impl Into<Peer>, reason: &str) -> usize {
-        let sessions = self.read().sessions.get(&peer.into()).cloned();
-        let sessions = sessions.unwrap_or_default().1;
-        sessions.iter().for_each(|session| session.close(reason));
+        let peer = peer.into();
+
+        self.end(|it| peer.includes(it), &Status::unavailable(reason))
+    }
+
+    /// [Closes](Self::close) the connections of a peer, and refuses further ones with `PERMISSION_DENIED`
+    /// and this reason. An address includes all its ports.
+    ///
+    /// Revocations are not stored. After a restart, repeat them before the list is served.
+    pub fn revoke(&self, peer: impl Into<Peer>, reason: &str) -> usize {
+        let (peer, reason) = (identity(&peer.into()), Status::permission_denied(reason));
+        // A new connection finds this entry, or is already among the open ones.
+        self.write().revoked.insert(peer.clone(), reason.clone());
+        self.end(|it| identity(it) == peer, &reason)
+    }
+
+    /// Undoes [`revoke`](Self::revoke), and returns whether the peer was revoked.
+    pub fn reinstate(&self, peer: impl Into<Peer>) -> bool {
+        self.write()
+            .revoked
+            .remove(&identity(&peer.into()))
+            .is_some()
+    }
+
+    fn end(&self, is_meant: impl Fn(&Peer) -> bool, reason: &Status) -> usize {
+        let sessions = Vec::from_iter(
+            self.read()
+                .open
+                .values()
+                .filter(|it| is_meant(it.peer()))
+                .cloned(),
+        );
+        sessions.iter().for_each(|it| it.end(reason.clone()));
         sessions.len()
+    }
+
+    /// Returns the refusal of a revoked peer.
+    pub(crate) fn revocation(&self, peer: &Peer) -> Option<Status> {
+        self.read()
+            .revoked
+            .get(&identity(peer))
+            .map(|it| it.clone().with_not_accepted())
+    }
+
+    /// Records the activity of all further connections.
+    pub(crate) fn inspect(&self) {
+        self.write().journal.get_or_insert_default();
+    }
+
+    pub(crate) fn journal(&self) -> Option<Arc<Journal>> {
+        self.read().journal.clone()
+    }
+
+    /// Returns the incoming calls of the busiest connection of a transport.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn most_calls(&self, transport: &str) -> usize {
+        let all = self.connections();
+        let all = all
+            .iter()
+            .filter_map(|it| it.0.activity())
+            .filter(|it| it.transport == transport);
+        all.map(|it| it.calls().iter().filter(|call| !call.1.is_outgoing).count())
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Returns all connections, oldest first, and whether they are listed.
+    pub(crate) fn connections(&self) -> Vec<(Session, bool)> {
+        let state = self.read();
+        state
+            .open
+            .values()
+            .map(|it| (it.clone(), state.is_listed(it)))
+            .collect()
     }
 
     /// Returns the newest connection of a peer, preferably one that can be called.
@@ -159,22 +236,47 @@ impl ConnectedPeers {
         self.write().sizes = sizes;
     }
 
-    fn add(&self, session: &Session, offer: Option<Offer>) {
+    pub(super) fn open(&self, peer: Peer, transport: &'static str) -> Session {
         let this = self.clone();
         let unlist = Box::new(move |session: &Session, reason| this.remove(session, reason));
         let mut state = self.write();
-        if session.begin(offer, Some(unlist)) {
-            let (arrival, is_callable) = (state.arrivals, session.is_callable());
+        state.arrivals += 1;
+        let activity = state
+            .journal
+            .clone()
+            .map(|it| Activity::new(peer.clone(), transport, it));
+        let session = Session::new(peer, state.arrivals, activity, Some(unlist));
+        state.open.insert(session.number(), session.clone());
+        drop(state);
+        if let Some(reason) = self.revocation(session.peer()) {
+            session.end(reason);
+        }
+        session
+    }
+
+    pub(super) fn accepts(&self, peer: &Peer) -> bool {
+        self.only.as_ref().is_none_or(|accept| accept(peer))
+    }
+
+    pub(super) fn list(&self, session: &Session) {
+        let mut state = self.write();
+        if session.lifecycle().end().is_none() {
             state.arrivals += 1;
+            let (arrival, is_callable) = (state.arrivals, session.is_callable());
             let (_, sessions) = state
                 .sessions
                 .entry(session.peer().clone())
                 .or_insert((arrival, Vec::new()));
-            sessions
-                .iter()
-                .filter(|_| is_callable)
-                .for_each(Session::supersede);
-            sessions.push(session.clone());
+            // A slow admission or a late enrolment can list an old connection after a new one.
+            let at = sessions.partition_point(|it| it.number() < session.number());
+            sessions.insert(at, session.clone());
+            if is_callable {
+                let newest = sessions
+                    .iter()
+                    .rposition(Session::is_callable)
+                    .unwrap_or(at);
+                sessions[..newest].iter().for_each(Session::supersede);
+            }
             let (key, lifecycle) = (state.destination(session.peer()), session.lifecycle());
             lifecycle.destination.join(&key);
             key.publish(
@@ -187,7 +289,12 @@ impl ConnectedPeers {
     }
 
     fn remove(&self, session: &Session, reason: Status) {
+        session.activity().inspect(|it| it.end(&reason));
         let mut state = self.write();
+        state.open.remove(&session.number());
+        if !state.is_listed(session) {
+            return;
+        }
         if let Some((_, sessions)) = state.sessions.get_mut(session.peer()) {
             sessions.retain(|other| other != session);
             if sessions.is_empty() {
@@ -216,6 +323,12 @@ impl fmt::Debug for ConnectedPeers {
 }
 
 impl State {
+    fn is_listed(&self, session: &Session) -> bool {
+        self.sessions
+            .get(session.peer())
+            .is_some_and(|it| it.1.contains(session))
+    }
+
     fn all(&self) -> Vec<Session> {
         let mut peers = Vec::from_iter(self.sessions.values());
         peers.sort_unstable_by_key(|it| it.0);
@@ -244,40 +357,11 @@ impl State {
     }
 }
 
-/// The transport's handle of a session. Dropping it ends the session.
-pub(crate) struct Presence {
-    pub(crate) session: Session,
-    peers: Option<ConnectedPeers>,
-}
-
-impl Presence {
-    pub(crate) fn new(
-        peer: Peer,
-        standing: Option<Standing>,
-        peers: Option<&ConnectedPeers>,
-    ) -> Self {
-        let is_listed = |peers: &&ConnectedPeers| {
-            standing.is_none_or(|it| it >= Standing::Member)
-                && peers.only.as_ref().is_none_or(|accept| accept(&peer))
-        };
-        Self {
-            peers: peers.filter(is_listed).cloned(),
-            session: Session::new(peer),
-        }
-    }
-
-    /// Returns the function that lists the session, once the offer of its peer is known.
-    pub(crate) fn begin(&self) -> impl FnOnce(Option<Offer>) + Send + use<> {
-        let (session, peers) = (self.session.clone(), self.peers.clone());
-        move |offer| match peers {
-            Some(peers) => peers.add(&session, offer),
-            None => _ = session.begin(offer, None),
-        }
-    }
-}
-
-impl Drop for Presence {
-    fn drop(&mut self) {
-        self.session.close("the connection was closed");
+/// Returns the part of an identity that is the same on all transports and connections.
+fn identity(peer: &Peer) -> Peer {
+    match (peer.key(), peer) {
+        (Some(key), _) => Peer::Key(*key),
+        (None, Peer::Address(address)) => Peer::Address((address.ip().to_canonical(), 0).into()),
+        (None, _) => peer.clone(),
     }
 }

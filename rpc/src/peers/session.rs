@@ -10,11 +10,12 @@ use std::{
     time::Duration,
 };
 
+use super::activity::Activity;
 use crate::{
     call::{Codec, Context, Peer, Request, Response},
     connection::ChannelState,
     connection::Destination,
-    connection::{Lifecycle, Phase},
+    connection::{Lifecycle, NetworkPath, Phase},
     dispatch::{BoxFuture, Channel, Dispatch},
     method::ServiceDescriptor,
     platform::Instant,
@@ -33,6 +34,9 @@ pub struct Session(Arc<Inner>);
 
 struct Inner {
     peer: Peer,
+    /// Position among the connections of its list.
+    number: u64,
+    activity: Option<Arc<Activity>>,
     /// Empty after the end, so that a clone of the session keeps nothing alive.
     state: Mutex<State>,
     /// Ready from the first frame of the peer, and draining after the peer has ended its offer.
@@ -57,16 +61,26 @@ pub(crate) type Offer = Box<dyn FnOnce() -> Channel + Send>;
 /// Time in which a connection that has survived an outage answers, after a new one has succeeded.
 const REPLACED_AFTER: Duration = Duration::from_secs(5);
 
-/// Time in which the last packets of a process arrive and are noticed.
-const LAST_PACKETS: Duration = Duration::from_secs(2);
+/// Time in which the last packets of a process arrive.
+const LAST_PACKETS: Duration = Duration::from_secs(1);
 
 type Unlist = Box<dyn FnOnce(&Session, Status) + Send>;
 
 impl Session {
-    pub(super) fn new(peer: Peer) -> Self {
+    pub(super) fn new(
+        peer: Peer,
+        number: u64,
+        activity: Option<Activity>,
+        unlist: Option<Unlist>,
+    ) -> Self {
         Self(Arc::new(Inner {
             peer,
-            state: Mutex::default(),
+            number,
+            activity: activity.map(Arc::new),
+            state: Mutex::new(State {
+                unlist,
+                ..State::default()
+            }),
             lifecycle: Lifecycle::new(Destination::one_of_many()),
         }))
     }
@@ -141,6 +155,22 @@ impl Session {
         &self.0.lifecycle
     }
 
+    pub(crate) fn number(&self) -> u64 {
+        self.0.number
+    }
+
+    pub(crate) fn activity(&self) -> Option<&Arc<Activity>> {
+        self.0.activity.as_ref()
+    }
+
+    /// Returns the error of a call without a session.
+    pub(crate) fn unknown() -> Status {
+        Status::failed_precondition(
+            "the connection of this call is unknown, because neither `serve` nor `Memory` has \
+             received the call",
+        )
+    }
+
     /// Records that the peer takes no further calls.
     pub(crate) fn withdraw(&self) {
         self.lifecycle().enter(Phase::Draining(Status::unavailable(
@@ -187,12 +217,11 @@ impl Session {
             .with_not_accepted()
     }
 
-    pub(super) fn begin(&self, offer: Option<Offer>, unlist: Option<Unlist>) -> bool {
+    pub(super) fn begin(&self, offer: Option<Offer>) -> bool {
         let mut state = lock(&self.0.state);
         let is_open = self.lifecycle().enter(Phase::Ready);
         if is_open {
             state.offer = offer.map(|it| Arc::new(LazyLock::new(it)));
-            state.unlist = unlist;
         }
         is_open
     }
@@ -218,6 +247,9 @@ impl Session {
             return Ok(Channel::clone(&offer));
         }
         let why = match self.peer() {
+            _ if self.lifecycle().state(NetworkPath::Other) == ChannelState::Connecting => {
+                "it is not admitted yet; call it from a handler"
+            }
             Peer::Key(_) => {
                 "it offers no services; it must connect with `connect(..).offer(..)`, which \
                  earlier releases do not have"
@@ -259,12 +291,7 @@ impl Context {
     /// Returns `FAILED_PRECONDITION` if no transport of this crate has received the call, such as
     /// in tonic's server.
     pub fn session(&self) -> Result<&Session> {
-        self.extension().ok_or_else(|| {
-            Status::failed_precondition(
-                "the connection of this call is unknown, because neither `serve` nor `Memory` \
-                 has received the call",
-            )
-        })
+        self.extension().ok_or_else(Session::unknown)
     }
 
     /// Returns a channel to the services that the caller offers, like [`Session::channel`].

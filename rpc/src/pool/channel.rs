@@ -17,6 +17,7 @@ use super::{
     resend::Attempts,
     target::{HasWaiter, Target},
 };
+use crate::{call::Hook, dispatch::Channel};
 use crate::{
     call::{Codec, Deliveries, Delivery, GRACE, Method, Request, Response, Wait, send},
     connection::ChannelState,
@@ -298,6 +299,14 @@ impl<C: Connect> PooledChannel<C> {
         if !self.deliveries.is_closed() {
             self.target.dial_missing(&self.target.entries());
         }
+    }
+
+    /// Sets the hook for the connections of a channel that has none yet.
+    pub(crate) fn with_login(self, login: Option<Hook<Channel>>) -> Self {
+        if let Some(login) = login {
+            self.target.events.login.get_or_init(|| login);
+        }
+        self
     }
 
     /// Sets the addresses of a peer that is a name.

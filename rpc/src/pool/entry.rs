@@ -19,11 +19,11 @@ use super::{
     slot::{Next, REFUSED_WITHIN, Slot},
 };
 use crate::{
-    call::GRACE,
+    call::{GRACE, Hook},
     code::Code,
     connection::ChannelState,
     connection::{Destination, NetworkPath},
-    dispatch::{Connect, Dispatch as _},
+    dispatch::{Channel, Connect, Dispatch as _, Refused},
     platform::after,
     platform::lock,
     platform::random_u64,
@@ -70,6 +70,8 @@ pub(super) struct Events {
     pub(super) checks_health: AtomicBool,
     /// Notified at intervals while the group balances calls.
     pub(super) check_due: Notify,
+    /// Runs on each new connection before calls get it.
+    pub(super) login: OnceLock<Hook<Channel>>,
     /// Whether a connection has ended since the last call of [`take_lost`](Self::take_lost).
     lost: AtomicBool,
 }
@@ -329,7 +331,7 @@ impl<C: Connect> Entry<C> {
                 .inspect(|it| it.join(&self.destination));
             Some(connection.channel_state())
                 .filter(ChannelState::is_connected)
-                .unwrap_or(ChannelState::Connected {
+                .unwrap_or_else(|| ChannelState::Connected {
                     since: Instant::now(),
                     path: NetworkPath::Other,
                 })
@@ -433,6 +435,7 @@ async fn dial_and_watch<C: Connect>(
         attempt,
     };
     let limit = config.connect_timeout;
+    let login = entry.upgrade()?.events.login.get().cloned();
     let result = loop {
         let began = Instant::now();
         let result = timeout(limit, connect.connect(&peer)).await;
@@ -440,13 +443,31 @@ async fn dial_and_watch<C: Connect>(
             Ok(result) => (result, began.elapsed() >= REFUSED_WITHIN),
             Err(_) => (Err(Status::unavailable(no_answer(limit))), true),
         };
+        let result = match (result, &login) {
+            (Ok(connection), Some(login)) => {
+                match Box::pin(log_in::<C>(login, &connection, &peer, limit)).await {
+                    Ok(()) => Ok(connection),
+                    // The server has answered, so a further attempt must wait for the back-off.
+                    Err(status) if C::closed(&connection).now_or_never().is_none() => {
+                        // The hook may have kept its channel, which would keep an offer alive.
+                        spawn(async move { connection.close_channel().await });
+                        break Err(status);
+                    }
+                    Err(status) => Err(status),
+                }
+            }
+            (result, _) => result,
+        };
         let until = if is_silent {
             retries.silent_until
         } else {
             retries.refused_until
         };
         match result {
-            Err(status) if status.code() == Code::Unavailable && Some(Instant::now()) < until => {}
+            Err(status)
+                if status.code() == Code::Unavailable
+                    && Some(Instant::now()) < until
+                    && !Refused::is_source_of(&status) => {}
             result => break result,
         }
         if !is_silent {
@@ -497,6 +518,37 @@ async fn dial_and_watch<C: Connect>(
             }
         }
     }
+}
+
+/// Runs the hook of `on_connect`, and waits for its one-way calls.
+async fn log_in<C: Connect>(
+    login: &Hook<Channel>,
+    connection: &C::Connection,
+    peer: &C::Peer,
+    limit: Duration,
+) -> Result<()> {
+    let channel = Channel::new(connection.clone());
+    let done = timeout(limit, async {
+        login.run(channel.clone()).await?;
+        channel.flush().await
+    })
+    .await;
+    let done = done.unwrap_or_else(|_| {
+        Err(Status::unavailable(format!(
+            "it took more than {limit:?} (`PoolConfig::connect_timeout`); it must call through the \
+             channel that it receives"
+        )))
+    });
+    done.map_err(|why| {
+        if Refused::is_source_of(&why) {
+            return why;
+        }
+        let message = format!(
+            "the login (`on_connect`) at {peer:?} has failed: {}",
+            why.message()
+        );
+        Status::new(why.code(), message).with_source(why)
+    })
 }
 
 /// Asks a member of a group for its health. A member without that service is asked only to see whether

@@ -6,7 +6,7 @@ use std::{error::Error as _, mem, time::Duration};
 use super::config::PoolConfig;
 use crate::{
     connection::{ChannelState, NetworkPath},
-    dispatch::Silent,
+    dispatch::{Refused, Silent},
     platform::{Instant, after},
     status::Status,
 };
@@ -192,6 +192,9 @@ impl<K: Clone> Slot<K> {
         };
         if attempt != self.attempts {
             return;
+        }
+        if Refused::is_source_of(&reason) {
+            return self.back_off(reason, config, now, random);
         }
         self.drained_at = (!reason.was_accepted()).then_some(now);
         let silent = reason.source().and_then(|it| it.downcast_ref::<Silent>());

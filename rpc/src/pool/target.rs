@@ -61,7 +61,7 @@ pub(super) struct Target<C: Connect> {
     config: PoolConfig,
     restart_time: Duration,
     admit: Admit,
-    events: Arc<Events>,
+    pub(super) events: Arc<Events>,
     pub(super) destination: Destination,
     addressing: Addressing<C>,
     /// Limits the retries of calls to this peer.
@@ -339,7 +339,8 @@ impl<C: Connect> Target<C> {
         }
     }
 
-    /// Returns the codec in which calls should be encoded now: postcard if all open connections support it.
+    /// Returns the codec in which calls should be encoded now: postcard if all addresses are known to
+    /// support it. A call can move to an address without a connection, when it is too late to encode it again.
     pub(super) fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         // `connection` returns a clone, so that no lock is held while the connection determines its codec.
         let codec = |entry: &Arc<Entry<C>>| Some(entry.connection()?.codec(service));
@@ -347,8 +348,9 @@ impl<C: Connect> Target<C> {
             Addressing::Single(entry) => codec(entry).unwrap_or(Codec::Protobuf),
             Addressing::Named(_) => {
                 let entries = self.entries();
-                let mut codecs = entries.iter().filter_map(codec).peekable();
-                if codecs.peek().is_some() && codecs.all(|codec| codec == Codec::Postcard) {
+                if !entries.is_empty()
+                    && entries.iter().all(|it| codec(it) == Some(Codec::Postcard))
+                {
                     Codec::Postcard
                 } else {
                     Codec::Protobuf

@@ -1,21 +1,27 @@
 //! [`Router`]: combines several services into one [`Dispatch`].
 
-use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::ready,
+    sync::{Arc, Mutex},
+};
 
 use super::{
     checked::Checked,
     lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-use crate::peers::Presence;
 use crate::size_limits::SizeLimits;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+use crate::{call::Hook, peers::Presence};
 use crate::{
     call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
     metadata::HEALTH_PROBE,
     method::{MethodDescriptor, ServiceDescriptor},
-    peers::{ConnectedPeers, ServerId, Session},
+    peers::{Activity, ConnectedPeers, Roles, ServerId, Session},
+    platform::lock,
     status::Result,
     text::warn,
 };
@@ -37,6 +43,12 @@ pub struct Router {
     sizes: SizeLimits,
     /// Set by a server that has several addresses.
     pub(crate) identity: Option<ServerId>,
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) admit: Option<Hook<Session>>,
+    /// The list that the service of [`inspect`](Self::inspect) reads.
+    pub(crate) inspected: Option<Arc<Mutex<ConnectedPeers>>>,
+    /// Set in the router of an inspected connection.
+    activity: Option<Arc<Activity>>,
 }
 
 impl Router {
@@ -152,6 +164,10 @@ impl Router {
     #[must_use]
     pub fn peers(mut self, peers: &ConnectedPeers) -> Self {
         self.peers = Some(peers.clone());
+        if let Some(inspected) = &self.inspected {
+            peers.inspect();
+            lock(inspected).clone_from(peers);
+        }
         self
     }
 
@@ -160,12 +176,36 @@ impl Router {
     pub(crate) fn for_connection(
         &self,
         peer: Peer,
+        transport: &'static str,
         standing: Option<Standing>,
     ) -> (Presence, Self) {
-        let presence = Presence::new(peer, standing, self.peers.as_ref());
+        let roles = match standing {
+            None => None,
+            // The connection of an unknown peer is about to end, also if the peer gains a role.
+            Some(Standing::Unknown) => Some(Arc::new(move |_: &Peer| standing) as Roles),
+            Some(_) => self.roles(&peer),
+        };
+        let presence = Presence::new(peer, transport, roles, self.peers.as_ref());
         let mut router = self.clone();
         router.extensions.insert(presence.session.clone());
+        router.activity = presence.session.activity().cloned();
         (presence, router)
+    }
+
+    /// Returns the source of the standings, if a layer distinguishes this peer.
+    pub(crate) fn roles(&self, peer: &Peer) -> Option<Roles> {
+        let layers = self.standing(peer).map(|_| self.layers.clone())?;
+        Some(Arc::new(move |peer| {
+            lowest(layers.iter().map(|it| it.standing_erased(peer)))
+        }))
+    }
+
+    /// Tells inspection about a connection that was refused before it had a session.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn refused(&self, peer: &Peer, transport: &'static str, reason: &str) {
+        if let Some(journal) = self.peers.as_ref().and_then(ConnectedPeers::journal) {
+            journal.refusals.add(peer, transport, reason);
+        }
     }
 
     /// Passes the shutdown signal of a server to the handlers.
@@ -246,6 +286,19 @@ impl Router {
 }
 
 impl Router {
+    #[inline]
+    fn answer<'a>(
+        &self,
+        request: Request,
+        call: impl FnOnce(Request) -> BoxFuture<'a, Result<Response>>,
+    ) -> BoxFuture<'a, Result<Response>> {
+        let identity = self.identity.as_ref();
+        match &self.activity {
+            None => ServerId::answer(identity, request, call),
+            Some(activity) => activity.incoming(request, |it| ServerId::answer(identity, it, call)),
+        }
+    }
+
     /// Returns the channel for the request: the outermost layer, or the service if there are no layers.
     fn route(&self, request: &mut Request) -> Result<&Channel> {
         if !self.extensions.is_empty() {
@@ -296,9 +349,7 @@ impl Dispatch for Router {
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
         match self.route(&mut request) {
-            Ok(channel) => ServerId::answer(self.identity.as_ref(), request, |it| {
-                channel.dispatch_boxed(it)
-            }),
+            Ok(channel) => self.answer(request, |it| channel.dispatch_boxed(it)),
             Err(status) => Box::pin(ready(Err(status))),
         }
     }
@@ -308,9 +359,7 @@ impl Dispatch for Router {
         mut request: Request,
     ) -> BoxFuture<'static, Result<Response>> {
         match self.route(&mut request) {
-            Ok(channel) => {
-                ServerId::answer(self.identity.as_ref(), request, |it| channel.owned(it))
-            }
+            Ok(channel) => self.answer(request, |it| channel.owned(it)),
             Err(status) => Box::pin(ready(Err(status))),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    future::pending,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
     sync::{Mutex, OnceLock, PoisonError},
@@ -12,7 +13,7 @@ use iroh::{Endpoint, EndpointId, SecretKey, address_lookup::AddressLookupBuilder
 
 use super::key::load_or_create_key;
 use crate::{
-    platform::{IS_BROWSER, sleep, with_sockets},
+    platform::{IS_BROWSER, Instant, sleep, with_sockets},
     status::{Result, Status},
     transport::iroh::{EndpointHandle, NetworkConfig, Reach, explain_bind},
 };
@@ -105,12 +106,50 @@ impl Sockets {
     }
 }
 
-/// Binds an endpoint, which is closed when it is no longer used.
-pub(super) async fn bind(
+/// Binds the endpoint of a client, which is closed when it is no longer used.
+pub(super) async fn bind_client(
     key: SecretKey,
     network: &NetworkConfig,
-    sockets: Sockets,
+    lookups: &Lookups,
 ) -> Result<EndpointHandle> {
+    let endpoint = bind(key, network, Sockets::Port(0)).await?;
+    // A lookup cannot be added to a second endpoint.
+    let handle = if IS_BROWSER && lookups.is_empty() {
+        let network = network.clone();
+        EndpointHandle::owned(endpoint, move |old| after_outage(old, network.clone()))
+    } else {
+        EndpointHandle::owned(endpoint, |_| pending())
+    };
+    lookups.add_to(&handle.current())?;
+    Ok(handle)
+}
+
+/// Returns a new endpoint when a relay works again, and `old` does not return to it. iroh backs off for
+/// up to 32 seconds, and has no way to end that wait. A page has no other path meanwhile.
+async fn after_outage(old: Endpoint, network: NetworkConfig) -> Endpoint {
+    let metrics = &old.metrics().socket;
+    let is_away = || metrics.relay_conns_success.get() == metrics.relay_conns_closed.get();
+    let relays: Vec<_> = network.relay_map().urls();
+    for relay in relays.iter().cycle() {
+        sleep(RELAY_INTERVAL).await;
+        let began = Instant::now();
+        if is_away() && network.check_relay(&old, relay).await.is_ok() {
+            // Calls in flight survive only on the old endpoint, which may just be connecting.
+            sleep(RELAY_INTERVAL + began.elapsed()).await;
+            if is_away()
+                && metrics.relay_conns_failed.get() > 0
+                && let Ok(new) = bind(old.secret_key().clone(), &network, Sockets::Port(0)).await
+            {
+                return new;
+            }
+        }
+    }
+    pending().await
+}
+
+const RELAY_INTERVAL: Duration = Duration::from_secs(3);
+
+async fn bind(key: SecretKey, network: &NetworkConfig, sockets: Sockets) -> Result<Endpoint> {
     if IS_BROWSER && network.relays().is_empty() && network.reach != Some(Reach::Internet) {
         return Err(Status::invalid_argument(
             "a browser needs a relay; start the server with a `reach` that has relays, and use its new ticket",
@@ -125,12 +164,11 @@ pub(super) async fn bind(
     };
     let builder = with_sockets(network.endpoint().secret_key(key), address, optional)
         .map_err(|error| Status::invalid_argument(format!("cannot open {address}: {error}")))?;
-    let endpoint = builder.bind().await.map_err(|error| {
+    builder.bind().await.map_err(|error| {
         let why = explain_bind(&error, Some(address));
         Status::unavailable(format!("cannot open a UDP socket for iroh: {why}"))
             .with_explained_source(error)
-    })?;
-    Ok(EndpointHandle::owned(endpoint))
+    })
 }
 
 /// Binds like [`bind`], and retries for half a second. iroh releases the port of a closed endpoint in the background.
@@ -138,7 +176,7 @@ pub(super) async fn bind_when_free(
     key: &SecretKey,
     network: &NetworkConfig,
     sockets: Sockets,
-) -> Result<EndpointHandle> {
+) -> Result<Endpoint> {
     for pause_ms in [20, 100, 400] {
         if let Ok(endpoint) = bind(key.clone(), network, sockets).await {
             return Ok(endpoint);

@@ -50,7 +50,7 @@ pub(super) struct Started {
     reason = "only tests have the second variant"
 )]
 pub(super) enum Listening {
-    Endpoint(EndpointHandle, NetworkConfig),
+    Endpoint(Endpoint, NetworkConfig),
     #[cfg(feature = "testing")]
     Simulated(EndpointAddr),
 }
@@ -153,7 +153,8 @@ impl OverIroh {
         let is_existing = self.endpoint.is_some();
         let mut network = self.network.clone().unwrap_or_default();
         network.reach = self.reach.clone().or(network.reach);
-        let endpoint = self.open(&network).await?;
+        let handle = self.open(&network).await?;
+        let endpoint = handle.current();
         self.lookups.add_to(&endpoint)?;
         // An existing endpoint may have QUIC settings of its own.
         let known = (!is_existing || self.network.is_some()).then(|| network.clone());
@@ -161,15 +162,15 @@ impl OverIroh {
         // Clients with a direct path can call in the meantime.
         network.join_relays(&endpoint).await;
         tracing::info!(udp = ?bound_sockets(&endpoint), "serving iroh");
-        let connector = IrohConnector::with_handle(endpoint.clone());
+        let connector = IrohConnector::with_handle(handle.clone());
         let connector = known.into_iter().fold(connector, IrohConnector::network);
         Ok(Started {
             local: local(endpoint.id(), server.server(), Dialler::Iroh(connector)),
             server: server.server().clone(),
-            listening: Listening::Endpoint(endpoint.clone(), network),
+            listening: Listening::Endpoint(endpoint, network),
             close: Box::pin(async {
                 server.shutdown(Duration::ZERO).await;
-                drop(endpoint);
+                drop(handle);
             }),
         })
     }
@@ -187,7 +188,8 @@ impl OverIroh {
             };
         }
         let key = self.identity.key()?;
-        bind_when_free(&key, network, self.sockets(key.public())?).await
+        let endpoint = bind_when_free(&key, network, self.sockets(key.public())?).await?;
+        Ok(EndpointHandle::owned(endpoint, |_| std::future::pending()))
     }
 
     fn sockets(&self, key: EndpointId) -> Result<Sockets> {

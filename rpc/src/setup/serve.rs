@@ -20,8 +20,10 @@ use crate::transport::iroh::{
     Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
 };
 use crate::{
-    call::GRACE,
+    call::{GRACE, Hook},
     dispatch::BoxFuture,
+    middleware::Authorizer,
+    peers::Session,
     runner::{Gates, Migration, Mode, Transport},
     server::Router,
     status::{Result, Status},
@@ -91,6 +93,30 @@ impl Serve {
     /// Sets the limits for messages and metadata.
     pub fn limits(mut self, sizes: SizeLimits) -> Self {
         self.router = self.router.limits(sizes);
+        self
+    }
+
+    /// Runs `hook` for each new connection over iroh or gRPC, before the connection is listed or served.
+    /// The hook can fill the session. The code and the message of its error are the answer to the client's calls.
+    ///
+    /// If the hook panics or exceeds [`ADMISSION_TIMEOUT`](crate::peers::ADMISSION_TIMEOUT), this connection
+    /// is refused with `UNAVAILABLE`. The hook cannot call the client. It does not see the calls of the
+    /// server to itself, or other protocols on its endpoint. Several hooks run in order. The
+    /// [guide](crate::guide::fleets) has an example.
+    pub fn admit<F>(
+        mut self,
+        hook: impl FnOnce(Session) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<()>> + Send,
+    {
+        self.router.admit = Some(Hook::after(self.router.admit, "hook `admit`", hook));
+        self
+    }
+
+    /// Answers `blixard inspect` for the callers that `rule` permits. See [`Router::inspect`].
+    pub fn inspect(mut self, rule: impl Authorizer) -> Self {
+        self.router = self.router.inspect(rule);
         self
     }
 

@@ -134,15 +134,17 @@ impl<D: Dispatch> Memory<D> {
         if let (Some(peers), Some(hub)) = (&connection.peers, &hub) {
             peers.set_limits(hub.size_limits());
         }
-        let standing = connection
-            .peers
-            .as_ref()
-            .and_then(|_| router?.standing(&peer));
-        let client = Presence::new(peer, standing, connection.peers.as_ref());
+        let roles = connection.peers.as_ref().and_then(|_| router?.roles(&peer));
+        let client = Presence::new(peer, "memory", roles, connection.peers.as_ref());
         let mut this = Self::direction(inner, codec, &client);
         let offer = connection.offered.clone().map(|router| {
             let peer = connection.server.clone().unwrap_or(Peer::Memory);
-            let server = Presence::new(peer.clone(), router.standing(&peer), router.peers.as_ref());
+            let server = Presence::new(
+                peer.clone(),
+                "memory",
+                router.roles(&peer),
+                router.peers.as_ref(),
+            );
             server.begin()(Some(this.clone().into_offer(router.clone())));
             let reverse = Memory::direction(Arc::new(router), codec, &server);
             reverse

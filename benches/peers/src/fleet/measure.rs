@@ -17,11 +17,14 @@ use crate::Outcome;
 pub(crate) fn run(args: &[String]) -> Outcome<()> {
     let options = Options::parse(
         args,
-        &["reverse", "group", "agents-raw", "agents-ours"],
+        &["reverse", "inspect", "group", "agents-raw", "agents-ours"],
         &["--agents N"],
     )?;
     if options.wants("reverse") {
         reverse()?;
+    }
+    if options.wants("inspect") {
+        inspect()?;
     }
     if options.wants("group") {
         group()?;
@@ -61,6 +64,23 @@ fn reverse() -> Outcome<()> {
     Ok(())
 }
 
+fn inspect() -> Outcome<()> {
+    let start = |stack| -> Outcome<_> {
+        let (hub, ticket) = Role::start(&format!("hub {stack} 1 127.0.0.1:0"))?;
+        Ok((Role::start(&format!("client {ticket}"))?.0, hub))
+    };
+    let (mut plain, mut inspected, mut ratios) = (start("ours")?, start("inspected")?, Vec::new());
+    for _ in 0..41 {
+        ratios.push(inspected.0.ask("once 250")?[0] / plain.0.ask("once 250")?[0]);
+    }
+    println!(
+        "calls with inspection: {1:.2} ±{0:.0} % of those without",
+        spread(&ratios) * 100.0,
+        median(ratios)
+    );
+    Ok(())
+}
+
 fn group() -> Outcome<()> {
     for (end, method) in [("stop", "once"), ("kill", "repeatable"), ("kill", "once")] {
         let members = (1..=3).map(|key| Role::start(&format!("hub ours {key} 127.0.0.1:0")));
@@ -95,10 +115,26 @@ fn agents(stack: &str, count: u32) -> Outcome<()> {
     let mut agents = parts.collect::<Outcome<Vec<_>>>()?;
     sleep(Duration::from_secs(3));
     let (empty, each) = (hub.resident_kib()?, |total: f64| total / f64::from(count));
+    let witness = (stack == "ours")
+        .then(|| Role::start(&format!("witness {ticket}")))
+        .transpose()?;
+    let before = hub.cpu_seconds()?;
     agents.iter_mut().try_for_each(|it| it.0.tell("dial"))?;
     let report = |what: &str, value: f64| println!("{stack}, {count} agents: {what}: {value:.2}");
     let all = format!("await {count}");
-    report("all connected, s", hub.time(&all)?);
+    report(
+        "all connected, s",
+        hub.time(&format!("await {}", count + u32::from(witness.is_some())))?,
+    );
+    report(
+        "CPU of the hub per agent until then, ms",
+        each(hub.cpu_seconds()? - before) * 1e3,
+    );
+    if let Some((mut witness, _)) = witness {
+        let times = witness.ask("end")?;
+        report("median call of a connected agent meanwhile, s", times[0]);
+        report("slowest call, s", times[1]);
+    }
     sleep(Duration::from_secs(5));
     let before = hub.cpu_seconds()?;
     sleep(Duration::from_secs(10));

@@ -8,7 +8,9 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Result, Status, connect, iroh_service, serve,
+    Channel, Result, Status, connect, iroh_service,
+    middleware::Allow,
+    serve,
     transport::iroh::{
         ALPN, AcceptConfig, IrohPeer, IrohServer, SecretKey, presets, transport_config,
     },
@@ -17,6 +19,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use iroh::{Endpoint, endpoint::Connection};
 use tokio::{
+    sync::Semaphore,
     task::{JoinSet, spawn_blocking},
     time::sleep,
 };
@@ -51,12 +54,17 @@ pub(crate) fn play(args: &[&str]) -> Outcome<()> {
         .build()?;
     let role = runtime.spawn(async move {
         match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-            ["hub", "ours", key, address] => hub(key.parse()?, address).await,
+            ["hub", stack @ ("ours" | "inspected"), key, address] => {
+                hub(key.parse()?, address, stack == "inspected").await
+            }
             ["hub", "raw", key, address] => raw_hub(key.parse()?, address).await,
             ["agents", stack, ticket, count] => {
                 agents(stack == "raw", ticket.parse()?, count.parse()?).await
             }
             ["client", target] => load_on_demand(connect(target).await?).await,
+            ["witness", ticket] => {
+                witness(connect(ticket).offer(EchoServer::new(Same)).await?).await
+            }
             ["agent", ticket] => {
                 load_on_demand(connect(ticket).offer(EchoServer::new(Same)).await?).await
             }
@@ -76,7 +84,7 @@ async fn reply(answer: impl ToString) -> Outcome<(String, usize)> {
     Ok((command.to_owned(), number.parse()?))
 }
 
-async fn hub(key: u8, address: &str) -> Outcome<()> {
+async fn hub(key: u8, address: &str, is_inspected: bool) -> Outcome<()> {
     let config = AcceptConfig {
         max_connections: 1 << 20,
         ..AcceptConfig::default()
@@ -84,6 +92,11 @@ async fn hub(key: u8, address: &str) -> Outcome<()> {
     let hub = serve(EchoServer::new(Same))
         .key(SecretKey::from_bytes(&[key; 32]))
         .bind(address);
+    let hub = if is_inspected {
+        hub.inspect(Allow::peers([SecretKey::generate().public()]))
+    } else {
+        hub
+    };
     let hub = hub
         .iroh_with(move |router| IrohServer::with_config(router, config))
         .spawn()
@@ -151,11 +164,13 @@ async fn agents(is_raw: bool, hub: IrohPeer, count: usize) -> Outcome<()> {
         endpoints.push(endpoint(Net::LOOPBACK, ALPN).await?);
     }
     reply("").await?;
+    // Raw agents take turns, which agents on separate machines could not do.
+    let turns = Arc::new(Semaphore::new(16));
     for endpoint in endpoints {
         if is_raw {
-            let hub = hub.clone();
+            let (hub, turns) = (hub.clone(), Arc::clone(&turns));
             tokio::spawn(async move {
-                while raw_agent(&endpoint, &hub).await.is_err() {
+                while raw_agent(&endpoint, &hub, &turns).await.is_err() {
                     sleep(Duration::from_millis(100)).await;
                 }
             });
@@ -169,8 +184,10 @@ async fn agents(is_raw: bool, hub: IrohPeer, count: usize) -> Outcome<()> {
     reply("").await.map(drop)
 }
 
-async fn raw_agent(endpoint: &Endpoint, hub: &IrohPeer) -> Outcome<()> {
+async fn raw_agent(endpoint: &Endpoint, hub: &IrohPeer, turns: &Semaphore) -> Outcome<()> {
+    let turn = turns.acquire().await?;
     let connection = endpoint.connect(hub.address().clone(), ALPN).await?;
+    drop(turn);
     loop {
         let (mut send, mut recv) = connection.accept_bi().await?;
         send.write_all(&recv.read_to_end(1024).await?).await?;
@@ -197,6 +214,26 @@ fn check(answer: &[u8]) -> Result<()> {
     (answer == data::item())
         .then_some(())
         .ok_or_else(|| Status::data_loss("wrong answer"))
+}
+
+/// Calls ten times a second until the next command. Answers with the median and the longest time.
+async fn witness(channel: Channel) -> Outcome<()> {
+    let (end, mut times) = (tokio::spawn(reply("")), Vec::new());
+    while !end.is_finished() {
+        let began = Instant::now();
+        echo(channel.clone(), false).await?;
+        times.push(began.elapsed().as_secs_f64());
+        sleep(Duration::from_millis(100)).await;
+    }
+    channel.close().await?;
+    times.sort_by(f64::total_cmp);
+    reply(format!(
+        "{} {}",
+        times[times.len() / 2],
+        times[times.len() - 1]
+    ))
+    .await
+    .map(drop)
 }
 
 async fn load_on_demand(channel: Channel) -> Outcome<()> {

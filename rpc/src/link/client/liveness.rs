@@ -27,13 +27,25 @@ use crate::{
 /// (`transport::iroh::ROAMING_TIMEOUT`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessConfig {
-    /// Interval of the pings while calls wait for the server.
+    /// Interval of the pings while calls wait for the server. It also spaces the keep-alives of QUIC, from
+    /// 1.1 seconds up to the 5 seconds that iroh allows, if client and server both set it. The time until a
+    /// peer is suspected grows with them, up to 16 seconds.
     pub interval: Duration,
     /// Time without any packet from the server after which the connection is closed. A server that
     /// acknowledges packets has ten times as long to answer a ping.
     ///
     /// Over iroh, a connection without calls may be silent for at least `transport::iroh::IDLE_TIMEOUT`.
     pub timeout: Duration,
+}
+
+impl LivenessConfig {
+    /// Returns the interval of keep-alives, of which several must fit into the timeout.
+    #[cfg(feature = "iroh")]
+    pub(crate) fn keep_alive(&self) -> Duration {
+        self.interval
+            .min(self.timeout / 4)
+            .clamp(crate::link::io::KEEP_ALIVE, Duration::from_secs(5))
+    }
 }
 
 impl Default for LivenessConfig {

@@ -18,11 +18,12 @@ use super::{
 use crate::{
     admission::Places,
     call::{Method, Request},
+    code::Code,
     connection::{Destination, Lifecycle, Phase},
-    dispatch::Silent,
+    dispatch::{Refused, Silent},
     link::{
         budget::Budget,
-        io::{Broken, CloseCode, Link, UNKNOWN_PEER_CODE},
+        io::{Broken, CloseCode, Link, REFUSED_CODE, UNKNOWN_PEER_CODE},
         lane::Outbox,
         limits::CALLS_BEFORE_HELLO,
         services::{RemoteServices, Services},
@@ -298,6 +299,14 @@ impl<L: Link> State<L> {
 
     /// Returns the status of calls that were in flight when the connection ended.
     fn lost_status(&self, broken: &Broken) -> Status {
+        if let Broken::Closed(code, reason) = broken
+            && let Some(number @ 1..=16) = code.checked_sub(REFUSED_CODE.into())
+        {
+            let message = format!("{}: {}", self.link.peer(), OneLine(reason));
+            return Status::new(Code::from_number(number as u32), message)
+                .with_source(Refused)
+                .with_not_accepted();
+        }
         if let Broken::Closed(code, reason) = broken
             && *code == u64::from(UNKNOWN_PEER_CODE)
         {

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap, hash_map::Entry},
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -14,6 +14,7 @@ use tokio::{sync::Notify, task::AbortHandle};
 use crate::{
     admission::{Account, Accounts, Full, Rank},
     link::limits::DEFAULT_MAX_CALLS,
+    peers::Session,
     platform::lock,
     status::Status,
     wire::{RequestId, WireError},
@@ -51,6 +52,8 @@ pub struct CallCount {
     accounts: Option<Arc<Accounts>>,
     /// Notified when the last call in the other direction has ended.
     pub(crate) on_own_calls_ended: Notify,
+    /// Receives the refused calls, for inspection.
+    pub(crate) session: OnceLock<Session>,
 }
 
 impl CallCount {
@@ -61,6 +64,7 @@ impl CallCount {
             calls: AtomicUsize::new(0),
             limit,
             accounts: None,
+            session: OnceLock::new(),
             on_own_calls_ended: Notify::const_new(),
         }
     }
@@ -191,6 +195,10 @@ impl Calls {
                 peer.accounts().map_or(0, |it| it.calls.limit())
             ),
         };
+        peer.session
+            .get()
+            .and_then(Session::activity)
+            .inspect(|it| it.refused(&message));
         Err(Status::resource_exhausted(message).with_not_accepted())
     }
 

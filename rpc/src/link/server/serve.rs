@@ -158,7 +158,7 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
             probe(&state);
         }
         if let Some(agent) = state.agent() {
-            agent.set_silence(silence.is_suspect().then(|| silence.length()));
+            agent.set_silence(silence.is_suspect().then(|| silence.max_length()));
         }
     });
     let peer = state.link.peer();

@@ -1,12 +1,17 @@
 //! iroh without sockets. The browser resolves the names of relays, and checks their certificates.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Once};
 
 use futures_util::FutureExt as _;
 use iroh::{Endpoint, RelayUrl, SecretKey, endpoint::Builder};
 use iroh_relay::client::{ClientBuilder, DialError};
 use rustls_pki_types::CertificateDer;
+use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
+use web_sys::{
+    EventTarget, js_sys,
+    wasm_bindgen::{JsCast as _, closure::Closure},
+};
 
 use super::task::spawn;
 
@@ -44,4 +49,18 @@ pub(crate) fn relay_client(_: &Endpoint, relay: RelayUrl) -> Result<ClientBuilde
 
 pub(crate) const fn is_dns_error(_: &DialError) -> bool {
     false
+}
+
+/// Resolves when the page is closed, reloaded or left. Tasks run once more then, but timers do not.
+pub(crate) async fn page_hidden() {
+    static HIDDEN: Notify = Notify::const_new();
+    static LISTENS: Once = Once::new();
+    LISTENS.call_once(|| {
+        let listener = Closure::<dyn Fn()>::new(|| HIDDEN.notify_waiters()).into_js_value();
+        // Fails outside of a browser, as in Node.
+        let _ = js_sys::global()
+            .unchecked_into::<EventTarget>()
+            .add_event_listener_with_callback("pagehide", listener.unchecked_ref());
+    });
+    HIDDEN.notified().await;
 }

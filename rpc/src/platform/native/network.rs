@@ -58,3 +58,8 @@ pub(crate) fn relay_client(endpoint: &Endpoint, relay: RelayUrl) -> Result<Clien
 pub(crate) const fn is_dns_error(error: &DialError) -> bool {
     matches!(error, DialError::Dns { .. })
 }
+
+/// Never completes, because there is no page.
+pub(crate) async fn page_hidden() {
+    std::future::pending().await
+}

@@ -84,6 +84,7 @@ pub(super) struct End {
     packets: u64,
     acknowledgements: u64,
     silence: Duration,
+    keep_alive: Option<Duration>,
 }
 
 /// One direction of a stream.
@@ -141,6 +142,10 @@ impl Socket {
     pub(crate) fn received(&self) -> (u64, u64) {
         let end = &self.lock().ends[self.side];
         (end.packets, end.acknowledgements)
+    }
+
+    pub(crate) fn set_keep_alive(&self, interval: Duration) {
+        self.lock().ends[self.side].keep_alive = Some(interval);
     }
 
     pub(crate) fn set_window(&self, bytes: usize) {
@@ -384,8 +389,9 @@ impl Socket {
         };
         let mut state = self.lock();
         let end = &mut state.ends[self.side];
-        end.silence += KEEP_ALIVE;
-        let is_over = end.silence > limit + KEEP_ALIVE || end.ended.is_some();
+        let interval = end.keep_alive.unwrap_or(KEEP_ALIVE);
+        end.silence += interval;
+        let is_over = end.silence > limit + interval || end.ended.is_some();
         drop(state);
         if is_over {
             self.end(Ended::TimedOut);
@@ -394,7 +400,7 @@ impl Socket {
         if !self.is_paused() {
             self.send(Frame::Ping);
         }
-        self.at(Instant::now() + KEEP_ALIVE, Self::tick);
+        self.at(Instant::now() + interval, Self::tick);
     }
 
     /// Receives the frames that have arrived while the process was frozen.

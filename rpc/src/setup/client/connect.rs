@@ -19,6 +19,7 @@ use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::GrpcConnector;
 use crate::{
+    call::Hook,
     dispatch::{BoxFuture, Channel, Connect},
     platform::shared_runtime,
     pool::{Pool, PoolConfig, RESTART_TIME},
@@ -169,6 +170,27 @@ impl<T> Connecting<T> {
         self
     }
 
+    /// Runs `hook` on each new connection before any other call uses it, for example to log in. The
+    /// hook must call through the channel that it receives. Several hooks run in order.
+    ///
+    /// If the hook fails, panics or exceeds [`PoolConfig::connect_timeout`], the connection is closed. Calls
+    /// then fail with its message until the back-off has passed. They keep the codes `UNAUTHENTICATED`,
+    /// `PERMISSION_DENIED`, `FAILED_PRECONDITION`, `INVALID_ARGUMENT` and `RESOURCE_EXHAUSTED`. All other
+    /// codes become `UNAVAILABLE`, after which subscriptions resume.
+    ///
+    /// With [`or`](Self::or), the server must keep the service of the login on both transports. The
+    /// [guide](crate::guide::fleets) has an example.
+    pub fn on_connect<F>(
+        mut self,
+        hook: impl FnOnce(Channel) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<()>> + Send,
+    {
+        self.settings.login = Some(Hook::after(self.settings.login, "hook `on_connect`", hook));
+        self
+    }
+
     /// Sets the limits, the retries and the back-off of the channel.
     pub fn pool(mut self, config: PoolConfig) -> Self {
         self.settings.pool = Some(config);
@@ -315,6 +337,9 @@ impl Settings {
             #[cfg(feature = "iroh")]
             Address::Iroh(peer) => {
                 if let Some(memory) = self.in_memory(&peer) {
+                    if let Some(login) = self.login() {
+                        login.run(memory.clone()).await?;
+                    }
                     return Ok((memory, Box::pin(async { Ok(()) })));
                 }
                 let connector = self.iroh_connector(&[&peer]).await?;
@@ -343,8 +368,9 @@ impl Settings {
         } else {
             Pool::with_config(connector, config)
         };
+        let channel = pool.channel(peer.clone()).with_login(self.login());
         if has_offer {
-            pool.channel(peer.clone()).dial();
+            channel.dial();
         }
         pooled(&pool, peer)
     }

@@ -54,7 +54,9 @@ impl Group {
                 members.iroh(peers).await?;
             }
             let pool = Pool::waiting_for_restarts(Arc::clone(&members), config);
-            let pooled = pool.channel(Address::Group);
+            let pooled = pool
+                .channel(Address::Group)
+                .with_login(members.settings.login());
             pooled.set_members(addresses);
             if !is_lazy {
                 pooled.ready().await?;

@@ -192,6 +192,11 @@ impl Dispatch for Member {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         #[cfg(feature = "grpc")]
         if let Self::Grpc(connection, identity) = self {
+            if request.codec != Codec::Protobuf {
+                // This member has joined the group after the call was encoded.
+                return Box::pin(ready(Err(Status::wrong_codec(request.method.path()))))
+                    as BoxFuture<'_, _>;
+            }
             return ServerId::answer(identity.as_ref(), request, |it| {
                 connection.dispatch_boxed(it)
             });

@@ -14,6 +14,7 @@ use crate::transport::grpc::{GrpcConnector, GrpcPeer};
 #[cfg(all(feature = "iroh", feature = "testing"))]
 use crate::transport::iroh::SimulatedConnector;
 use crate::{
+    call::Hook,
     dispatch::{BoxFuture, Channel},
     pool::PoolConfig,
     runner::Prefer,
@@ -23,7 +24,7 @@ use crate::{
 use crate::{
     link::LivenessConfig,
     server::Router,
-    setup::endpoint::{Identity, Lookups, Sockets, bind},
+    setup::endpoint::{Identity, Lookups, bind_client},
     transport::iroh::{Endpoint, EndpointId, IrohConnector, IrohPeer, NetworkConfig, Offer, Reach},
 };
 
@@ -35,6 +36,7 @@ pub(super) struct Settings {
     pub(super) is_lazy: bool,
     pub(super) sizes: SizeLimits,
     pub(super) pool: Option<PoolConfig>,
+    pub(super) login: Option<Hook<Channel>>,
     /// The host that connects, in a simulation.
     #[cfg(feature = "testing")]
     pub(super) process: Option<Arc<Process>>,
@@ -182,6 +184,14 @@ impl Settings {
         }
     }
 
+    /// Returns the hook of `on_connect`, whose calls have the limits of the channel.
+    pub(super) fn login(&self) -> Option<Hook<Channel>> {
+        let (login, sizes) = (self.login.clone()?, self.sizes);
+        Some(Hook::after(None, "login", move |it: Channel| {
+            login.run(it.limits(sizes))
+        }))
+    }
+
     pub(super) const fn has_offer(&self) -> bool {
         #[cfg(feature = "iroh")]
         return !self.offers.is_empty();
@@ -232,6 +242,7 @@ impl Settings {
     pub(super) fn server_with_pool(&self) -> Option<&LocalServer> {
         let is_default = self.other.is_none()
             && self.pool.is_none()
+            && self.login.is_none()
             && self.liveness.is_none()
             && !self.has_offer();
         self.server.as_ref().filter(|_| is_default)
@@ -279,8 +290,7 @@ impl Settings {
                 let reach = reach.clone().or(network.reach);
                 network.reach = reach.or_else(|| Some(self.reach_of(peers)));
                 network.liveness = self.liveness.or(network.liveness);
-                let endpoint = bind(identity.key()?, &network, Sockets::Port(0)).await?;
-                self.lookups.add_to(&endpoint)?;
+                let endpoint = bind_client(identity.key()?, &network, &self.lookups).await?;
                 Dialler::Iroh(IrohConnector::with_handle(endpoint).network(network))
             }
         };

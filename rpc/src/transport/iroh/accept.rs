@@ -1,33 +1,44 @@
 //! The server side: accepts connections within limits, and serves a [`Router`] on them. The server can use an endpoint of its own, or be
 //! one of several protocols behind [`iroh::protocol::Router`].
 
-use std::{collections::VecDeque, fmt, pin::pin, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    pin::pin,
+    sync::{
+        Arc, Once,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
+use futures_util::{FutureExt as _, future::OptionFuture};
 use iroh::{
     Endpoint,
     endpoint::{Connection, Incoming, ServerConfig},
     protocol::{AcceptError, DynProtocolHandler, ProtocolHandler},
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    config::{ALPN, FAR_ALPN},
+    config::{ALPN, FAR_ALPN, KEEP_ALIVE},
     congestion::Distance,
-    duplex::{STANDING_INTERVAL, Served},
+    duplex::Served,
     link::IrohLink,
     network::NetworkConfig,
     peer::IrohPeer,
     quic::Quic,
     quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES, MIN_RESERVE, MIN_RESERVE_BYTES},
+    turns::Turns,
 };
 use crate::{
     admission::{
-        Accounts, Admission, ClientGroup, Full, PendingConnections, Permit, Quota, Quotas,
+        Accounts, Admission, ClientGroup, Full, MAX_UNKNOWN_CONNECTIONS, PendingConnections,
+        Permit, Quota, Quotas,
     },
     call::{GRACE, Peer, Shutdown, Standing},
     link::{self, CallCount, CloseCode, Limits, Peaks, Services},
-    platform::{Instant, JoinSet, after, sleep, spawn, timeout},
+    platform::{Instant, JoinSet, after, sleep, sleep_until, spawn, timeout},
     server::Router,
     status::OneLine,
 };
@@ -85,6 +96,8 @@ struct Inner {
     /// Connections that wait for a place.
     waiting: Arc<PendingConnections>,
     peaks: Arc<Peaks>,
+    handshakes: AtomicUsize,
+    has_gauges: Once,
 }
 
 /// ALPN and handler of another protocol on the same endpoint.
@@ -117,6 +130,8 @@ impl IrohServer {
             network: None,
             others: Vec::new(),
             peaks: Arc::default(),
+            handshakes: AtomicUsize::new(0),
+            has_gauges: Once::new(),
         }))
     }
 
@@ -227,12 +242,13 @@ impl IrohServer {
         network: Option<NetworkConfig>,
     ) -> ServerHandle {
         self = self.or_network(network);
+        self.add_gauges();
         let others = self.0.others.iter().map(|(alpn, _)| alpn.clone());
         let alpns: Vec<_> = std::iter::once(ALPN.to_vec()).chain(others).collect();
         endpoint.set_alpns(alpns.clone());
         let far = self.0.network.as_ref().map(|network| {
             let config = endpoint.create_server_config_builder(alpns);
-            let transport = network.transport(Distance::Far);
+            let transport = network.transport(Distance::Far, network.keep_alive());
             Arc::new(config.set_transport_config(transport).build())
         });
         let drained = Arc::new(Notify::new());
@@ -295,12 +311,32 @@ impl IrohServer {
         let (_open, served) = (self.0.admission.open(), self.served(&accounts));
         let link = connection
             .clone()
-            .serving(served.limits.max_calls, self.0.max_silence);
+            .serving(served.limits.max_calls, self.0.max_silence)
+            .kept_alive(
+                self.0
+                    .network
+                    .as_ref()
+                    .map_or(KEEP_ALIVE, NetworkConfig::keep_alive),
+            );
+        let Some(admitted) = Box::pin(served.admit(&link, self.shutdown_signal())).await else {
+            return;
+        };
+        let session = admitted.0.session.clone();
+        let stop = (accounts.standing == Some(Standing::Unknown)).then(watch::Sender::default);
+        let drain = stop
+            .as_ref()
+            .map_or_else(|| self.shutdown_signal().0, watch::Sender::subscribe);
+        let unwelcome = async {
+            match &stop {
+                Some(stop) => Box::pin(self.unknown(&connection, stop)).await,
+                None => self.forgotten(&connection, &accounts).await,
+            }
+        };
         // The calls are dropped after the connection is closed, so that their streams are not reset before.
-        let mut served = pin!(served.accepted(link, self.shutdown_signal().0));
+        let mut served = pin!(served.accepted(link.clone(), admitted, drain));
         select! {
             () = &mut served => {}
-            () = self.unwelcome(&key, &accounts) => dismiss(&connection),
+            () = unwelcome => session.close(&link.end_reason()),
         }
         tracing::debug!(peer = %key, "a connection ended");
     }
@@ -319,6 +355,7 @@ impl IrohServer {
     }
 
     fn served(&self, accounts: &Arc<Accounts>) -> Served {
+        self.add_gauges();
         let (standing, mut limits) = (accounts.standing, self.0.config.connection);
         if standing == Some(Standing::Unknown) {
             limits.max_calls = UNKNOWN_PEER_CALLS;
@@ -341,21 +378,90 @@ impl IrohServer {
         &self.0.router
     }
 
-    /// Resolves when an unknown peer has had time to learn why its calls are denied, or when a peer is
-    /// not known any more and has no calls in flight.
-    async fn unwelcome(&self, key: &Peer, accounts: &Accounts) {
-        match accounts.standing {
-            None => return std::future::pending().await,
-            Some(Standing::Unknown) => return sleep(UNKNOWN_PEER_TIME).await,
-            Some(_) => {}
+    /// Closes the connection of an unknown peer when it has had time to learn why its calls are denied.
+    ///
+    /// If the peer has gained a role meanwhile, its calls in flight continue. New calls move to another
+    /// connection, because this one has the limits of a stranger.
+    async fn unknown(&self, connection: &impl Quic, stop: &watch::Sender<Option<Instant>>) {
+        let mut shutdown = self.shutdown_signal().0;
+        if timeout(UNKNOWN_PEER_TIME, link::drain_begins(&mut shutdown))
+            .await
+            .is_err()
+            && self.is_unknown(connection)
+        {
+            return dismiss(connection);
+        }
+        stop.send_replace(Some(after(Instant::now(), Duration::MAX)));
+        sleep_until(link::drain_begins(&mut shutdown).await).await;
+        connection.close(CloseCode::Shutdown, "the server shuts down");
+    }
+
+    /// Closes the connection of a peer that is not known any more, and has no calls in flight.
+    async fn forgotten(&self, connection: &impl Quic, accounts: &Accounts) {
+        if accounts.standing.is_none() {
+            return std::future::pending().await;
         }
         loop {
             sleep(STANDING_INTERVAL).await;
-            let standing = self.0.router.standing(key);
-            if standing == Some(Standing::Unknown) && accounts.in_flight() == 0 {
-                return;
+            if self.is_unknown(connection) && accounts.in_flight() == 0 {
+                return dismiss(connection);
             }
         }
+    }
+
+    fn is_unknown(&self, connection: &impl Quic) -> bool {
+        self.0.router.standing(&connection.peer()) == Some(Standing::Unknown)
+    }
+
+    /// Shows the limits to inspection. The settings cannot be changed afterwards.
+    pub(super) fn add_gauges(&self) {
+        let Some(journal) = self.0.router.peers.as_ref().and_then(|it| it.journal()) else {
+            return;
+        };
+        let this = Arc::downgrade(&self.0);
+        let read = move || {
+            let this = this.upgrade()?;
+            let Inner {
+                admission, config, ..
+            } = &*this;
+            let of_peer = admission
+                .places
+                .most(|it| matches!(it, ClientGroup::Identity(_)));
+            let of_connection = this.router.peers.as_ref()?.most_calls("iroh");
+            Some(vec![
+                ("AcceptConfig::max_connections", admission.places.gauge()),
+                (
+                    "AcceptConfig::max_connections_per_peer",
+                    (of_peer, config.max_connections_per_peer),
+                ),
+                (
+                    "iroh::MAX_UNKNOWN_CONNECTIONS",
+                    (admission.unknown_places.gauge().0, MAX_UNKNOWN_CONNECTIONS),
+                ),
+                (
+                    "AcceptConfig::max_handshakes",
+                    (this.handshakes.load(Relaxed), config.max_handshakes),
+                ),
+                ("IrohServer::max_calls", admission.quotas.calls.gauge()),
+                (
+                    "AcceptConfig::max_calls_per_peer",
+                    (admission.most_calls(), config.max_calls_per_peer),
+                ),
+                (
+                    "Limits::max_calls",
+                    (of_connection, config.connection.max_calls as usize),
+                ),
+                (
+                    "IrohServer::max_inbound_bytes",
+                    admission.quotas.inbound_bytes.gauge(),
+                ),
+                (
+                    "IrohServer::max_unread_bytes",
+                    admission.quotas.unread_bytes.gauge(),
+                ),
+            ])
+        };
+        self.0.has_gauges.call_once(|| journal.add_gauges(read));
     }
 
     /// Serves a connection of another protocol until it ends.
@@ -407,6 +513,9 @@ impl IrohServer {
             None => "the server is shutting down".to_owned(),
             Some(Full::Unknown) => {
                 dismiss(connection);
+                self.0
+                    .router
+                    .refused(&peer, "iroh", &connection.end_reason());
                 return None;
             }
             Some(_) if self.0.admission.places.taken(&group) >= max => format!(
@@ -417,6 +526,7 @@ impl IrohServer {
             ),
         };
         tracing::warn!(%peer, reason, "refused a connection");
+        self.0.router.refused(&peer, "iroh", &reason);
         connection.close(
             full.map_or(CloseCode::Drained, |_| CloseCode::TooManyConnections),
             &reason,
@@ -459,6 +569,9 @@ impl ProtocolHandler for IrohServer {
 /// Time for which a server that distinguishes callers keeps the connection of an unknown peer. Its calls are denied in this time, so that
 /// the peer learns the reason.
 pub const UNKNOWN_PEER_TIME: Duration = Duration::from_secs(2);
+
+/// Interval in which the server checks whether the peer of an open connection is still known.
+const STANDING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum number of calls in flight of an unknown peer.
 const UNKNOWN_PEER_CALLS: u32 = 16;
@@ -529,37 +642,32 @@ async fn accept_loop(
     far: Option<Arc<ServerConfig>>,
     drained: Arc<Notify>,
 ) {
-    let (mut handshakes, mut queue) = (JoinSet::new(), VecDeque::<(Instant, Incoming)>::new());
+    let (mut handshakes, mut turns) = (JoinSet::new(), Turns::<Incoming>::default());
     let (mut ends, drained) = (false, drained.notified());
     tokio::pin!(drained);
     while !ends || !handshakes.is_empty() {
+        server.0.handshakes.store(handshakes.len(), Relaxed);
         select! {
             () = &mut drained, if !ends => ends = true,
             incoming = endpoint.accept() => match incoming {
-                Some(incoming) => queue.push_back((Instant::now(), incoming)),
+                Some(incoming) => turns.push(incoming, Instant::now()),
                 None => return,
             },
-            Some(_) = handshakes.join_next() => {}
+            Some(ended) = handshakes.join_next() => ended.into_iter().for_each(|turn| turns.end(turn)),
+            Some(()) = OptionFuture::from(turns.due().map(sleep_until)) => {}
         }
-        while let Some((since, incoming)) = queue.pop_front() {
-            if server.is_draining() {
-                incoming.refuse();
-            } else if since.elapsed() > HANDSHAKE_QUEUE_TIME {
-                incoming.ignore();
-            } else if handshakes.len() < server.0.config.max_handshakes.max(1) {
-                handshakes.spawn(handshake(server.clone(), incoming, far.clone()));
-            } else {
-                queue.push_front((since, incoming));
-                break;
-            }
+        let now = Instant::now();
+        if server.is_draining() {
+            turns.take_all().for_each(Incoming::refuse);
+        }
+        turns.expire(now).for_each(Incoming::ignore);
+        while handshakes.len() < server.0.config.max_handshakes.max(1)
+            && let Some((turn, incoming)) = turns.next(now)
+        {
+            handshakes.spawn(handshake(server.clone(), incoming, far.clone()).map(move |()| turn));
         }
     }
 }
-
-/// Time after which a waiting handshake is forgotten. Its client repeats the first packet, unless it
-/// has given up. An abandoned handshake would hold its place until the timeout, and when thousands
-/// of agents dial at once, the server would begin only such handshakes.
-const HANDSHAKE_QUEUE_TIME: Duration = Duration::from_secs(1);
 
 fn is_far(incoming: &Incoming) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());

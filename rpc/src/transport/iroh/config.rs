@@ -30,7 +30,7 @@ pub const ROAMING_TIMEOUT: Duration = MAX_SILENCE;
 
 /// Interval of keep-alive packets on an idle connection. At most a third of [`IDLE_TIMEOUT`], so that one or two lost packets do not
 /// make the peer suspect.
-pub const KEEP_ALIVE: Duration = Duration::from_millis(1100);
+pub const KEEP_ALIVE: Duration = crate::link::KEEP_ALIVE;
 
 /// Number of bytes that a peer may send on a stream ahead of the reader.
 ///

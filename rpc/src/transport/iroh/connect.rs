@@ -10,7 +10,7 @@ use iroh::{
 
 use super::{
     accept::IrohServer,
-    config::{ALPN, FAR_ALPN},
+    config::{ALPN, FAR_ALPN, KEEP_ALIVE},
     congestion::Distance,
     error::{explain_dial, is_violation},
     handle::EndpointHandle,
@@ -18,6 +18,7 @@ use super::{
     network::NetworkConfig,
     peer::IrohPeer,
     port::{is_local, is_own, is_refused},
+    quic::Quic as _,
     relays::is_rejection,
 };
 use crate::{
@@ -41,6 +42,10 @@ pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Round trip from which a connection is far. The window of a near stream allows 400 Mbit/s here.
 const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
+
+/// Time by which the keep-alive of a quiet client precedes that of its server. Each packet restarts the
+/// timers of both sides, so equal intervals would let both send one.
+const KEEP_ALIVE_LEAD: Duration = Duration::from_millis(100);
 
 /// Connection to a peer over iroh.
 pub type IrohConnection = Connection<IrohLink>;
@@ -170,30 +175,60 @@ impl IrohConnector {
         address: &EndpointAddr,
         is_direct: bool,
     ) -> Result<IrohLink, ConnectError> {
-        let link = |connection| IrohLink::dialled(connection, self.endpoint.clone(), is_direct);
+        let endpoint = self.endpoint.current();
+        let link = |connection, distance| {
+            IrohLink::dialled(
+                connection,
+                self.endpoint.clone(),
+                is_direct,
+                (distance, self.options(distance)),
+            )
+            .kept_alive(self.liveness.keep_alive())
+        };
+        if let Some((connection, distance)) = self.endpoint.take_successor(address.id) {
+            return Ok(link(connection, distance));
+        }
+        let dial = async |distance| {
+            Ok(endpoint
+                .connect_with_opts(address.clone(), ALPN, self.options(distance))
+                .await?
+                .await?)
+        };
         let is_private = |it: &SocketAddr| is_local(it.ip()) || is_own(*it);
         let adapts = self.network.is_some();
         if !adapts || is_direct && address.ip_addrs().any(is_private) {
             // On the same machine, a slow handshake only shows that the machine is busy.
             let is_far = |(to, round_trip)| round_trip >= FAR_ROUND_TRIP && !is_own(to);
-            match self.endpoint.connect(address.clone(), ALPN).await {
+            match dial(Distance::Near).await {
                 Ok(near) if adapts && IrohLink::direct_path(&near).is_some_and(is_far) => {
                     near.close(VarInt::from_u32(CloseCode::Done as u32), b"far");
                 }
                 // iroh resumes the TLS session of an earlier connection. If that connection was far,
                 // the smaller windows violate RFC 9000, section 7.4.1.
                 Err(error) if is_violation(&error) => {}
-                near => return near.map(link),
+                near => return near.map(|it| link(it, Distance::Near)),
             }
         }
-        let mut options = ConnectOptions::new().with_additional_alpns(vec![FAR_ALPN.to_vec()]);
-        if let Some(network) = &self.network {
-            options = options.with_transport_config(network.transport(Distance::Far));
+        Ok(link(dial(Distance::Far).await?, Distance::Far))
+    }
+
+    fn options(&self, distance: Distance) -> ConnectOptions {
+        let (is_far, keep_alive) = (
+            matches!(distance, Distance::Far),
+            self.liveness.keep_alive(),
+        );
+        let options = ConnectOptions::new()
+            .with_additional_alpns(Vec::from_iter(is_far.then(|| FAR_ALPN.to_vec())));
+        match self
+            .network
+            .as_ref()
+            .filter(|_| is_far || keep_alive > KEEP_ALIVE)
+        {
+            Some(network) => options.with_transport_config(
+                network.transport(distance, KEEP_ALIVE.max(keep_alive - KEEP_ALIVE_LEAD)),
+            ),
+            None => options,
         }
-        let far = self
-            .endpoint
-            .connect_with_opts(address.clone(), ALPN, options);
-        Ok(link(far.await?.await?).far())
     }
 
     /// Resolves to the reason when the time for dialling has passed.
@@ -244,7 +279,7 @@ impl IrohConnector {
         };
         let began = Instant::now();
         let checks = relays.iter().take(MAX_CHECKS).map(async |relay| {
-            let checked = network.check_relay(&self.endpoint, relay).await;
+            let checked = network.check_relay(&self.endpoint.current(), relay).await;
             (began.elapsed(), checked)
         });
         join_all(checks).await

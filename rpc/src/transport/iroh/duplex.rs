@@ -4,24 +4,21 @@
 //! connection. The servers accept the bidirectional streams, and the clients the one-way streams.
 
 use std::{
-    future::pending,
     pin::pin,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use tokio::sync::watch;
 
-use super::quic::Quic;
+use super::{outgoing::Outgoing, quic::Quic};
 use crate::{
     call::{Shutdown, Standing},
-    dispatch::Channel,
     link::{
         self, CallCount, CloseCode, Connection, Direction, Drain, Limits, LivenessConfig, Offering,
         Peaks, Services,
     },
-    peers::{Presence, Session},
-    platform::{Handle, sleep, spawn},
+    peers::Presence,
+    platform::{Handle, spawn},
     server::Router,
     size_limits::SizeLimits,
 };
@@ -37,9 +34,45 @@ pub(super) struct Served {
 }
 
 impl Served {
-    /// Serves a client until the connection ends.
-    pub(super) fn accepted(self, link: impl Quic, drain: Drain) -> impl Future<Output = ()> {
-        let (presence, router) = self.router.for_connection(link.peer(), self.standing);
+    fn open(&self, link: &impl Quic) -> (Presence, Router) {
+        let (presence, router) = self
+            .router
+            .for_connection(link.peer(), "iroh", self.standing);
+        if let Some(activity) = presence.session.activity() {
+            let link = link.clone();
+            activity.set_meter(move || link.traffic());
+            self.calls.session.get_or_init(|| presence.session.clone());
+        }
+        (presence, router)
+    }
+
+    /// Admits a client, or closes its connection with the reason.
+    pub(super) async fn admit(
+        &self,
+        link: &impl Quic,
+        shutdown: Shutdown,
+    ) -> Option<(Presence, Router)> {
+        let (presence, router) = self.open(link);
+        tokio::select! {
+                   biased;
+                   verdict = presence.admit(self.router.admit.as_ref()) => match verdict {
+                       Ok(()) => return Some((presence, router)),
+                       Err(why) => link.close_with(link::REFUSED_CODE + why.code().number(), why.message()),
+                   },
+                   () = shutdown.begun() => link.close(CloseCode::Drained, "the server is shutting down"),
+                   _ = link.closed() => {}
+        }
+        presence.session.close(&link.end_reason());
+        None
+    }
+
+    /// Serves an admitted client until the connection ends.
+    pub(super) fn accepted(
+        self,
+        link: impl Quic,
+        (presence, router): (Presence, Router),
+        drain: Drain,
+    ) -> impl Future<Output = ()> {
         let (begin, reverse, calls) = (presence.begin(), link.clone(), Arc::clone(&self.calls));
         let (session, layers) = (presence.session.clone(), Arc::clone(&self.router));
         let direction = Direction::Unknown(Box::new(move |hello| {
@@ -49,12 +82,13 @@ impl Served {
             };
             let (runtime, client) = (Handle::current(), Arc::new(OnceLock::new()));
             let (opened, to) = (Arc::clone(&client), session.lifecycle().destination.clone());
+            let activity = session.activity().cloned();
             begin(Some(Box::new(move || {
                 let _entered = runtime.enter();
                 let open = || Connection::to_client(reverse.reversed(None), hello, calls);
                 let connection = opened.get_or_init(open).clone();
                 connection.lifecycle().destination.join(&to);
-                layers.reverse(Channel::new(connection))
+                layers.reverse(Outgoing::channel(connection, activity))
             })));
             Direction::Both(
                 session,
@@ -71,7 +105,7 @@ impl Served {
         liveness: LivenessConfig,
         sizes: SizeLimits,
     ) -> Connection<L> {
-        let (presence, router) = self.router.for_connection(link.peer(), self.standing);
+        let (presence, router) = self.open(&link);
         let (stop, drain) = watch::channel(None);
         let router = router.with_shutdown(Shutdown(drain.clone()));
         let reverse = link.reversed(Some(self.limits.max_calls));
@@ -88,7 +122,9 @@ impl Served {
             .lifecycle()
             .destination
             .join(&to_server.lifecycle().destination);
-        let to_server = self.router.reverse(Channel::new(to_server).limits(sizes));
+        let to_server = self.router.reverse(
+            Outgoing::channel(to_server, presence.session.activity().cloned()).limits(sizes),
+        );
         presence.begin()(Some(Box::new(|| to_server)));
         spawn(self.run(
             reverse,
@@ -118,28 +154,10 @@ impl Served {
             &self.peaks,
             drain,
         ));
-        select! {
-            () = &mut served => presence.session.close(&link.end_reason()),
+        tokio::select! {
+            biased;
             reason = presence.session.closed() => link.close(CloseCode::Done, reason.message()),
-            () = roles_changed(&self.router, &presence.session, self.standing) => {
-                link.close(CloseCode::Done, "the roles of the peer have changed");
-                presence.session.close(&link.end_reason());
-            }
+            () = &mut served => presence.session.close(&link.end_reason()),
         }
     }
 }
-
-/// Resolves when a peer that can be called has received its first role, or has lost its last one.
-/// Such a connection has no idle timeout, and would be listed by its old standing for ever.
-async fn roles_changed(router: &Router, session: &Session, before: Option<Standing>) {
-    if before.is_none() {
-        return pending().await;
-    }
-    let has_role = |standing| standing >= Some(Standing::Member);
-    while !session.is_callable() || has_role(router.standing(session.peer())) == has_role(before) {
-        sleep(STANDING_INTERVAL).await;
-    }
-}
-
-/// Interval in which the server checks whether the peer of an open connection is still known.
-pub(super) const STANDING_INTERVAL: Duration = Duration::from_secs(10);

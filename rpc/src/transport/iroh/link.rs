@@ -14,7 +14,8 @@ use futures_util::StreamExt as _;
 use iroh::{
     TransportAddr,
     endpoint::{
-        Connection, ConnectionError, PathId, ReadError, RecvStream, SendStream, VarInt, WriteError,
+        ConnectOptions, Connection, ConnectionError, PathId, ReadError, RecvStream, SendStream,
+        VarInt, WriteError,
     },
 };
 use tokio::sync::Semaphore;
@@ -24,6 +25,7 @@ use super::{
         ALPN, CONNECTION_WINDOW_BYTES, FAR_STREAM_WINDOW_BYTES, IDLE_TIMEOUT, KEEP_ALIVE,
         LANE_STREAMS, ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
     },
+    congestion::Distance,
     error::is_answer,
     handle::EndpointHandle,
     port,
@@ -36,7 +38,8 @@ use crate::{
         Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
         SendHalf, StreamCode,
     },
-    platform::{Handle, IS_BROWSER, Instant, sleep, timeout},
+    peers::Traffic,
+    platform::{Handle, IS_BROWSER, Instant, page_hidden, sleep, spawn, timeout},
 };
 
 /// Time for which the endpoint of a closed connection is kept alive, so that the close frame is sent.
@@ -62,6 +65,7 @@ pub struct IrohLink {
     is_direct: bool,
     /// Whether this handle carries the calls of the side that has accepted the connection.
     is_reversed: bool,
+    keep_alive: Duration,
     shared: Arc<Shared>,
 }
 
@@ -73,6 +77,8 @@ struct Shared {
     windows: Mutex<[u32; 2]>,
     /// Reason with which this side has closed the connection.
     closed_for: OnceLock<String>,
+    /// Settings with which this side has dialled.
+    dialled: Option<(Distance, ConnectOptions)>,
 }
 
 impl Default for Shared {
@@ -80,6 +86,7 @@ impl Default for Shared {
         Self {
             windows: Mutex::new([CONNECTION_WINDOW_BYTES, 0]),
             closed_for: OnceLock::new(),
+            dialled: None,
         }
     }
 }
@@ -89,17 +96,37 @@ impl IrohLink {
         connection: Connection,
         endpoint: EndpointHandle,
         is_direct: bool,
+        (distance, options): (Distance, ConnectOptions),
     ) -> Self {
         set_windows(&connection);
         allow_streams(&connection, None);
+        if IS_BROWSER {
+            // A relay does not tell the server that a page has gone.
+            let connection = connection.weak_handle();
+            spawn(async move {
+                select! {
+                    _ = connection.closed() => {}
+                    () = page_hidden() => if let Some(connection) = connection.upgrade() {
+                        connection.close((CloseCode::Done as u32).into(), b"the page was closed");
+                    },
+                }
+            });
+        }
         Self {
             connection,
             endpoint: Some(endpoint),
             max_silence: Some(IDLE_TIMEOUT),
-            stream_window_bytes: STREAM_WINDOW_BYTES,
+            stream_window_bytes: match distance {
+                Distance::Near => STREAM_WINDOW_BYTES,
+                Distance::Far => FAR_STREAM_WINDOW_BYTES,
+            },
             is_direct,
             is_reversed: false,
-            shared: Arc::default(),
+            keep_alive: KEEP_ALIVE,
+            shared: Arc::new(Shared {
+                dialled: Some((distance, options)),
+                ..Shared::default()
+            }),
         }
     }
 
@@ -113,14 +140,9 @@ impl IrohLink {
             stream_window_bytes: FAR_STREAM_WINDOW_BYTES,
             is_direct: false,
             is_reversed: false,
+            keep_alive: KEEP_ALIVE,
             shared: Arc::default(),
         }
-    }
-
-    /// Records that the connection has the windows for a far peer.
-    pub(super) const fn far(mut self) -> Self {
-        self.stream_window_bytes = FAR_STREAM_WINDOW_BYTES;
-        self
     }
 
     /// Returns the current address of the peer and its round trip, unless the peer is reached through a relay.
@@ -168,6 +190,25 @@ impl Quic for IrohLink {
         self.shared.closed_for.get_or_init(|| reason.to_owned());
         self.connection
             .close(VarInt::from_u32(code), reason.as_bytes());
+    }
+
+    fn kept_alive(self, keep_alive: Duration) -> Self {
+        Self { keep_alive, ..self }
+    }
+
+    fn traffic(&self) -> Traffic {
+        let stats = self.connection.stats();
+        Traffic {
+            path: Some(self.network_path()),
+            round_trip: self
+                .connection
+                .paths()
+                .iter()
+                .max_by_key(|it| it.is_selected())
+                .map(|it| it.rtt()),
+            received_bytes: stats.udp_rx.bytes,
+            sent_bytes: stats.udp_tx.bytes,
+        }
     }
 
     fn end_reason(&self) -> String {
@@ -301,7 +342,13 @@ impl Link for IrohLink {
 
     fn network_changes(&self) -> u64 {
         let endpoint = self.endpoint.as_ref();
-        endpoint.map_or(0, |it| it.metrics().socket.actor_link_change.get())
+        endpoint.map_or(0, |it| {
+            it.current().metrics().socket.actor_link_change.get()
+        })
+    }
+
+    fn keep_alive(&self) -> Duration {
+        self.keep_alive
     }
 
     fn max_silence(&self) -> Option<Duration> {
@@ -329,21 +376,37 @@ impl Link for IrohLink {
     /// iroh derives no key for stateless resets from the identity, so a restarted server ignores the
     /// packets of old connections.
     async fn restarted(&self) {
-        let Some(endpoint) = &self.endpoint else {
+        let (Some(handle), Some((distance, options))) = (&self.endpoint, &self.shared.dialled)
+        else {
             return pending().await;
         };
         let began = Instant::now();
         loop {
-            let round_trip = match endpoint.connect(self.connection.remote_id(), ALPN).await {
+            let endpoint = handle.current();
+            let new = async {
+                Ok(endpoint
+                    .connect_with_opts(self.connection.remote_id(), ALPN, options.clone())
+                    .await?
+                    .await?)
+            }
+            .await;
+            let round_trip = match &new {
                 Ok(new) => Some(new.rtt(PathId::ZERO).unwrap_or_default()),
-                Err(error) => is_answer(&error).then_some(Duration::ZERO),
+                Err(error) => is_answer(error).then_some(Duration::ZERO),
             };
             // A server that knows the connection sends keep-alives on it. After a long outage, the
             // back-off of QUIC can delay those of an endpoint with other settings.
             let received = self.packets().received;
-            let back_off = began.elapsed() / 2;
-            sleep(KEEP_ALIVE * 3 / 2 + round_trip.unwrap_or_default() * 4 + back_off).await;
+            // A page has only the path through its relay, on which QUIC repeats packets every two seconds.
+            let back_off = (began.elapsed() / 2).min(if IS_BROWSER {
+                Duration::from_secs(3)
+            } else {
+                Duration::MAX
+            });
+            sleep(self.keep_alive * 3 / 2 + round_trip.unwrap_or_default() * 4 + back_off).await;
             if round_trip.is_some() && self.packets().received == received {
+                new.into_iter()
+                    .for_each(|it| handle.keep_successor(it, *distance));
                 return;
             }
         }

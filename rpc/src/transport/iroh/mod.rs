@@ -24,6 +24,7 @@ mod error;
 mod handle;
 mod link;
 mod network;
+mod outgoing;
 mod peer;
 mod port;
 mod quic;
@@ -31,6 +32,7 @@ mod quotas;
 mod relays;
 #[cfg(feature = "testing")]
 mod simulated;
+mod turns;
 
 pub use self::{
     accept::{

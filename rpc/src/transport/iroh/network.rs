@@ -1,6 +1,6 @@
 //! [`NetworkConfig`] and [`Reach`]: how an endpoint reaches its peers.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use futures_util::stream::{self, StreamExt as _};
 use iroh::{
@@ -120,7 +120,7 @@ impl NetworkConfig {
         self
     }
 
-    /// Sets when silent servers count as lost. Its timeout also applies to the clients of a server.
+    /// Sets when silent servers count as lost. Its timeout and its interval also apply to the clients of a server.
     #[must_use]
     pub const fn liveness(mut self, liveness: LivenessConfig) -> Self {
         self.liveness = Some(liveness);
@@ -148,7 +148,7 @@ impl NetworkConfig {
                 .relay_mode(RelayMode::Custom(relays.clone()))
                 .address_lookup(AtRelays(self.relays().to_vec())),
         };
-        let builder = builder.transport_config(self.transport(Distance::Near));
+        let builder = builder.transport_config(self.transport(Distance::Near, self.keep_alive()));
         // A browser checks certificates and chooses proxies itself.
         if IS_BROWSER || relays.is_empty() {
             return builder;
@@ -178,7 +178,7 @@ impl NetworkConfig {
         relays.fold(endpoint.addr(), EndpointAddr::with_relay_url)
     }
 
-    pub(super) fn relay_map(&self) -> RelayMap {
+    pub(crate) fn relay_map(&self) -> RelayMap {
         let own = RelayMap::from_iter(self.relays().iter().cloned());
         match (&self.reach, &self.token) {
             (Some(Reach::Internet), _) => RelayMode::Default.relay_map(),
@@ -199,7 +199,15 @@ impl NetworkConfig {
         proxies.next().transpose()
     }
 
-    pub(super) fn transport(&self, distance: Distance) -> QuicTransportConfig {
+    pub(super) fn keep_alive(&self) -> Duration {
+        self.liveness.unwrap_or_default().keep_alive()
+    }
+
+    pub(super) fn transport(
+        &self,
+        distance: Distance,
+        keep_alive: Duration,
+    ) -> QuicTransportConfig {
         let controller = match self.factory {
             Some(factory) => factory(self.congestion, distance),
             None => distance.default_factory(),
@@ -209,7 +217,9 @@ impl NetworkConfig {
             .unwrap_or_default()
             .timeout
             .max(ROAMING_TIMEOUT);
-        let builder = transport_builder(timeout).congestion_controller_factory(controller);
+        let builder = transport_builder(timeout)
+            .keep_alive_interval(keep_alive)
+            .congestion_controller_factory(controller);
         match distance {
             Distance::Near => builder.build(),
             Distance::Far => builder

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use crate::link::{Broken, CloseCode, Link};
+use crate::{
+    link::{Broken, CloseCode, Link},
+    peers::Traffic,
+};
 
 /// A connection that can carry calls in both directions.
 pub(super) trait Quic: Link {
@@ -17,6 +20,11 @@ pub(super) trait Quic: Link {
 
     /// Returns the reason why the connection has ended.
     fn end_reason(&self) -> String;
+
+    /// Records the interval of the keep-alives.
+    fn kept_alive(self, interval: Duration) -> Self;
+
+    fn traffic(&self) -> Traffic;
 }
 
 /// Describes the end of a connection that this side has not closed.

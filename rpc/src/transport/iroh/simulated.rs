@@ -32,6 +32,7 @@ use crate::{
         Broken, CloseCode, Connection, Link, LivenessConfig, Packets, RecvHalf, SendHalf,
         StreamCode,
     },
+    peers::Traffic,
     platform::{
         Instant,
         simulated::{
@@ -64,6 +65,7 @@ impl SimulatedConnector {
             .map_err(|why| {
                 Status::unavailable(format!("cannot reach {peer}: {why}")).with_not_accepted()
             })?;
+        let link = link.kept_alive(self.liveness.keep_alive());
         let connection = {
             let _entered = self.process.enter();
             let Some(offer) = &self.offer else {
@@ -140,6 +142,7 @@ pub(crate) struct SimulatedLink {
     shared: Arc<Shared>,
     max_silence: Option<Duration>,
     is_reversed: bool,
+    keep_alive: Duration,
 }
 
 struct Shared {
@@ -169,6 +172,7 @@ impl SimulatedLink {
             shared,
             max_silence: Some(IDLE_TIMEOUT),
             is_reversed: false,
+            keep_alive: KEEP_ALIVE,
         };
         link.make_room(0);
         link
@@ -202,6 +206,18 @@ impl Quic for SimulatedLink {
 
     fn close_with(&self, code: u32, reason: &str) {
         self.socket().close(code.into(), reason);
+    }
+
+    fn kept_alive(self, keep_alive: Duration) -> Self {
+        self.socket().set_keep_alive(keep_alive);
+        Self { keep_alive, ..self }
+    }
+
+    fn traffic(&self) -> Traffic {
+        Traffic {
+            path: Some(self.network_path()),
+            ..Traffic::default()
+        }
     }
 
     fn end_reason(&self) -> String {
@@ -268,6 +284,10 @@ impl Link for SimulatedLink {
         self.socket().received().1
     }
 
+    fn keep_alive(&self) -> Duration {
+        self.keep_alive
+    }
+
     fn max_silence(&self) -> Option<Duration> {
         Some(self.max_silence.unwrap_or(ROAMING_TIMEOUT))
     }
@@ -293,7 +313,7 @@ impl Link for SimulatedLink {
                 continue;
             }
             let received = self.packets().received;
-            sleep(KEEP_ALIVE * 3 / 2 + began.elapsed() / 2).await;
+            sleep(self.keep_alive * 3 / 2 + began.elapsed() / 2).await;
             if self.packets().received == received {
                 return;
             }

@@ -38,8 +38,8 @@ pub(crate) struct KeepAliveMonitor {
     timer: Pin<Box<Sleep>>,
     /// Whether the peer must give a sign of life before the timer expires.
     must_answer: bool,
-    /// Whether a ping is unanswered. `h2` allows one ping at a time.
-    has_pinged: bool,
+    /// Time of the unanswered ping. `h2` allows one ping at a time.
+    pinged_at: Option<Instant>,
     receive_buffer: Arc<ReceiveBuffer>,
     /// Value of [`Traffic::signs_of_life`](super::traffic::Traffic::signs_of_life) when the timer was set.
     seen: usize,
@@ -59,7 +59,7 @@ impl KeepAliveMonitor {
             pings,
             timer: Box::pin(sleep(config.interval)),
             must_answer: false,
-            has_pinged: false,
+            pinged_at: None,
             receive_buffer: Arc::clone(receive_buffer),
             seen: receive_buffer.traffic().signs_of_life(),
             allowance: None,
@@ -91,8 +91,11 @@ impl KeepAliveMonitor {
     /// Completes when the peer has failed to respond in time. `has_calls` is whether a call is in flight.
     pub(crate) fn poll_lost(&mut self, cx: &mut Context<'_>, has_calls: bool) -> Poll<()> {
         loop {
-            if self.has_pinged && self.pings.poll_pong(cx).is_ready() {
-                self.has_pinged = false;
+            if let Some(at) = self
+                .pinged_at
+                .take_if(|_| self.pings.poll_pong(cx).is_ready())
+            {
+                self.receive_buffer.traffic().set_round_trip(at.elapsed());
                 self.tolerate_silence();
             }
             if self.timer.as_mut().poll(cx).is_pending() {
@@ -105,14 +108,13 @@ impl KeepAliveMonitor {
             if self.must_answer {
                 return Poll::Ready(());
             }
-            if !self.has_pinged {
+            if self.pinged_at.is_none() {
                 let forbidden = self.forbidden_for(has_calls);
                 if !forbidden.is_zero() {
                     self.wait(forbidden.min(self.config.interval));
                     continue;
                 }
-                // Fails if the connection is closing.
-                self.has_pinged = self.pings.send_ping(Ping::opaque()).is_ok();
+                self.ping();
             }
             self.must_answer = true;
             self.wait(self.config.timeout);
@@ -126,6 +128,15 @@ impl KeepAliveMonitor {
             Some(allowance) => allowance.take(Instant::now(), has_calls, messages),
             None => Duration::ZERO,
         }
+    }
+
+    pub(crate) fn ping(&mut self) {
+        // Fails if the connection is closing.
+        self.pinged_at = self
+            .pings
+            .send_ping(Ping::opaque())
+            .is_ok()
+            .then(Instant::now);
     }
 
     fn tolerate_silence(&mut self) {

@@ -9,6 +9,7 @@ use std::{
         atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::{Buf as _, Bytes};
@@ -18,6 +19,7 @@ use super::{
     flood::FloodGuard,
     frame_scanner::{FrameScanner, GoAway, Seen},
 };
+use crate::peers;
 
 /// Maximum number of streams whose frames are read while the peer does not read. For each of these streams, `h2` may have queued a
 /// RST_STREAM, without a limit of its own (RUSTSEC-2024-0003). Above this number, reading pauses until the peer reads.
@@ -57,6 +59,7 @@ pub(crate) struct Traffic {
     is_flood: AtomicBool,
     go_away: Mutex<Option<GoAway>>,
     header_limit: Mutex<Option<u32>>,
+    round_trip: Mutex<Option<Duration>>,
     /// Data that must be sent before the next frame of `h2`.
     next: Mutex<Bytes>,
     has_next: AtomicBool,
@@ -113,6 +116,19 @@ impl Traffic {
     /// Returns a number that changes with every received DATA or HEADERS frame.
     pub(crate) fn messages(&self) -> usize {
         self.messages.load(Relaxed)
+    }
+
+    pub(super) fn set_round_trip(&self, round_trip: Duration) {
+        *lock(&self.round_trip) = Some(round_trip);
+    }
+
+    pub(crate) fn measured(&self) -> peers::Traffic {
+        peers::Traffic {
+            path: None,
+            round_trip: *lock(&self.round_trip),
+            received_bytes: self.received_bytes.load(Relaxed) as u64,
+            sent_bytes: self.written_bytes() as u64,
+        }
     }
 
     /// Returns the bytes of both directions. The number wraps around.

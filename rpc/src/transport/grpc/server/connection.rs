@@ -36,7 +36,8 @@ use crate::{
     admission::Accounts,
     call::Subscribed,
     call::{Peer, Standing},
-    peers::{Presence, Session},
+    connection::NetworkPath,
+    peers::{Presence, Session, Traffic},
     server::Router,
     status::{Result, Status},
     transport::grpc::{http2::ReceivedBody, protocol::Outbound},
@@ -47,6 +48,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) shared: Arc<ServerState>,
     pub(crate) router: Arc<Router>,
     pub(crate) session: Session,
+    /// The answer to all calls of a client that was not admitted. gRPC has no status for a connection.
+    pub(super) refusal: Option<Status>,
     pub(crate) peer: Peer,
     pub(super) callers: Callers,
     pub(crate) accounts: Arc<Accounts>,
@@ -66,22 +69,38 @@ pub(crate) struct ConnectionContext {
 
 impl ConnectionContext {
     /// Creates the state of a connection, whose session lasts until the [`Presence`] is dropped.
-    pub(crate) fn new(
+    pub(crate) async fn new(
         shared: &Arc<ServerState>,
         peer: Peer,
         socket: HttpCaller,
+        meter: impl Fn() -> Traffic + Send + 'static,
     ) -> (Arc<Self>, Presence) {
         let accounts = shared.accounts(&peer);
-        let (presence, router) = shared.router.for_connection(peer, accounts.standing);
+        let (presence, router) = shared
+            .router
+            .for_connection(peer, "grpc", accounts.standing);
+        if let Some(activity) = presence.session.activity() {
+            activity.set_meter(move || Traffic {
+                path: socket.address.map(NetworkPath::Direct),
+                ..meter()
+            });
+        }
+        let refusal = Box::pin(presence.admit(router.admit.as_ref())).await.err();
         presence.begin()(None);
         let connection = Self::with(shared, Arc::new(router), &presence, accounts, socket);
-        (Arc::new(connection), presence)
+        (
+            Arc::new(Self {
+                refusal,
+                ..connection
+            }),
+            presence,
+        )
     }
 
     /// Creates the state of a request that another HTTP server has received. Its handler has no session.
     pub(super) fn of_request(shared: &Arc<ServerState>, peer: Peer, socket: HttpCaller) -> Self {
         let accounts = shared.accounts(&peer);
-        let presence = Presence::new(peer, accounts.standing, None);
+        let presence = Presence::new(peer, "grpc", None, None);
         Self::with(
             shared,
             Arc::clone(&shared.router),
@@ -102,6 +121,7 @@ impl ConnectionContext {
             callers: Callers::new(socket, router.extensions.clone()),
             router,
             session: presence.session.clone(),
+            refusal: None,
             shared: Arc::clone(shared),
             accounts,
             peer: presence.session.peer().clone(),
@@ -119,6 +139,24 @@ impl ConnectionContext {
     /// Returns whether the client may not call any method. The connection is then closed after a short time.
     pub(crate) fn is_unknown(&self) -> bool {
         self.accounts.standing == Some(Standing::Unknown)
+    }
+
+    /// Lets the calls of a draining connection complete if its unknown client has gained a role.
+    pub(super) fn spare_if_known(&self, shutdown: &mut ConnectionShutdown) {
+        if self.is_unknown()
+            && self.refusal.is_none()
+            && self.shared.standing(&self.peer) > self.accounts.standing
+        {
+            shutdown.spare_calls();
+        }
+    }
+
+    /// Returns the status of aborted calls.
+    pub(super) fn abort_status(&self) -> Status {
+        Status::unavailable(match self.session.lifecycle().end() {
+  Some(reason) => format!("the server has closed the connection: {}", reason.message()),
+  None => "the server has shut down the connection before the call ended: its grace period is over".to_owned(),
+ })
     }
 
     /// Resolves when a subscriber has had time to take the end of its streams, and has no other calls. It
@@ -142,8 +180,11 @@ impl ConnectionContext {
     /// Returns the shutdown sequence of the connection. Before it drains, the connection waits for another call for at most `patience`.
     pub(crate) fn shutdown(&self, patience: Duration) -> ConnectionShutdown {
         let Self { shared, .. } = self;
-        if self.is_unknown() {
+        if self.refusal.is_some() {
             ConnectionShutdown::of_unknown_peer(shared.admission.shutdown().0)
+        } else if self.is_unknown() {
+            ConnectionShutdown::of_unknown_peer(shared.admission.shutdown().0)
+                .ending_with(self.session.clone())
         } else {
             ConnectionShutdown::new(shared.admission.shutdown().0, shared.max_age, patience)
                 .ending_with(self.session.clone())
@@ -326,7 +367,7 @@ impl ConnectionContext {
         if refusal.is_none() {
             self.aborted().await;
         }
-        refusal.unwrap_or_else(grace_period_over)
+        refusal.unwrap_or_else(|| self.abort_status())
     }
 
     fn answer_grpc<B>(
@@ -395,13 +436,6 @@ const STANDING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reason for closing the connection of a client that may not call any method. It reveals neither services nor roles.
 pub(crate) const UNKNOWN_PEER: &str = "the server closes connections of clients that are not in its file of roles: ask its operator to add the key of this client there";
-
-/// Returns the status of aborted calls.
-pub(crate) fn grace_period_over() -> Status {
-    Status::unavailable(
-        "the server has shut down the connection before the call ended: its grace period is over",
-    )
-}
 
 /// Returns the status of calls whose response was not read before their deadline.
 pub(crate) fn response_not_read() -> Status {

@@ -322,7 +322,9 @@ impl GrpcServer {
         {
             shared.connect = self.connect;
         }
-        Arc::new(shared)
+        let shared = Arc::new(shared);
+        shared.add_gauges();
+        shared
     }
 }
 

@@ -136,7 +136,13 @@ where
     #[cfg(feature = "grpc-tls")]
     if let Some(tls) = &security.tls {
         let accepted = in_time(shared.config.handshake_timeout, tls.accept(io));
-        let (stream, certified) = accepted.await?;
+        let (stream, certified) = accepted.await.inspect_err(|error| {
+            shared.router.refused(
+                &peer,
+                "grpc",
+                &format!("the TLS handshake has failed: {error}"),
+            )
+        })?;
         let peer = certified.unwrap_or(peer);
         return take_place(open, pending, handshake, Rewind::new(stream), peer, socket).await;
     }
@@ -167,6 +173,7 @@ where
             if let Some(left_out) = shared.refused_connections.permit() {
                 tracing::warn!(%peer, reason, left_out, "refused a connection");
             }
+            shared.router.refused(&peer, "grpc", &reason);
             refuse(io, &reason).await;
             return Ok(());
         }

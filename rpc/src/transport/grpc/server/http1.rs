@@ -4,7 +4,10 @@ use std::{
     convert::Infallible,
     future::{Future, pending, poll_fn},
     pin::{Pin, pin},
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -22,10 +25,11 @@ use tokio::{
     sync::{futures::OwnedNotified, watch},
     time::{Instant, sleep_until, timeout},
 };
+use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::{
     call::refused,
-    connection::{ConnectionContext, ResponseBody, grace_period_over},
+    connection::{ConnectionContext, ResponseBody},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
     shutdown::{NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
@@ -33,6 +37,7 @@ use super::{
 use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
     call::Peer,
+    peers::Traffic,
     status::Status,
     transport::grpc::{
         protocol::{Outbound, headers::is_grpc},
@@ -59,7 +64,18 @@ async fn serve_calls<I>(shared: &Arc<ServerState>, io: I, peer: Peer, socket: Ht
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (connection, _presence) = ConnectionContext::new(shared, peer, socket);
+    let [received, sent] = <[Arc<AtomicU64>; 2]>::default();
+    let counter = |total: &Arc<AtomicU64>| {
+        let total = Arc::clone(total);
+        move |bytes: &[u8]| _ = total.fetch_add(bytes.len() as u64, Relaxed)
+    };
+    let io = InspectWriter::new(InspectReader::new(io, counter(&received)), counter(&sent));
+    let meter = move || Traffic {
+        received_bytes: received.load(Relaxed),
+        sent_bytes: sent.load(Relaxed),
+        ..Traffic::default()
+    };
+    let (connection, _presence) = ConnectionContext::new(shared, peer, socket, meter).await;
     let called = Arc::clone(&connection);
     let (activity, mut active) = watch::channel(Activity::default());
     let (latest, mut calls) = watch::channel(Weak::new());
@@ -97,6 +113,7 @@ where
                 Step::Drain => {
                     drains = true;
                     connection.drain();
+                    connection.spare_if_known(&mut shutdown);
                     cut = Some(Box::pin(connection.subscriber_overdue()));
                 }
                 Step::CloseIdle => {}
@@ -194,7 +211,7 @@ async fn answer(
 ) -> http::Response<Answer> {
     activity.send_replace(Activity::Answering(None));
     if connection.is_aborted() {
-        refusal = Some(grace_period_over().with_not_accepted());
+        refusal = Some(connection.abort_status().with_not_accepted());
     }
     let mut response = if is_grpc(request.headers().get(CONTENT_TYPE)) {
         // HTTP/1.1 responses have no trailers for the gRPC status.
@@ -210,7 +227,7 @@ async fn answer(
             Poll::Pending => abort
                 .as_mut()
                 .poll(cx)
-                .map(|()| refused(&grace_period_over()).map(ResponseBody::Router)),
+                .map(|()| refused(&connection.abort_status()).map(ResponseBody::Router)),
         })
         .await
     };
@@ -223,7 +240,7 @@ async fn answer(
         let abort = Arc::clone(&connection.abort).notified_owned();
         // The connection may have been aborted before this future was registered for notifications.
         if connection.is_aborted() {
-            body.abort(grace_period_over());
+            body.abort(connection.abort_status());
         }
         Answer {
             body: Recorded::new(body, call),
@@ -256,7 +273,7 @@ impl HttpBody for Answer {
             && abort.as_mut().poll(cx).is_ready()
         {
             this.abort = None;
-            this.body.abort(grace_period_over());
+            this.body.end_with_connection();
             return Pin::new(&mut this.body).poll_frame(cx);
         }
         frame

@@ -122,7 +122,13 @@ where
             receive_buffer,
         ))
     });
-    let (connection, _presence) = ConnectionContext::new(shared, peer, socket);
+    let buffer = Arc::clone(receive_buffer);
+    let (connection, _presence) =
+        ConnectionContext::new(shared, peer, socket, move || buffer.traffic().measured()).await;
+    if let (Some(keep_alive), Some(_)) = (&mut keep_alive, connection.session.activity()) {
+        // Measures the round trip, also of a client that is never silent.
+        keep_alive.ping();
+    }
     let mut shutdown = connection.shutdown(NEXT_CALL_TIMEOUT);
     let mut demoted = pin!(connection.demoted());
     let mut is_demoted = false;
@@ -206,6 +212,7 @@ where
             Some(()) = OptionFuture::from(cut.as_mut()) => return false,
             step = shutdown.next() => match step {
                 Step::Drain => {
+                    connection.spare_if_known(&mut shutdown);
                     cut = Some(Box::pin(connection.subscriber_overdue()));
                     drains.store(true, Ordering::Relaxed);
                     if connection.is_unknown() {

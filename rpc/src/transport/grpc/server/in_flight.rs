@@ -7,7 +7,7 @@ use std::{
     mem,
     pin::Pin,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -18,14 +18,15 @@ use http_body::{Body as HttpBody, Frame};
 use tokio::time::sleep;
 
 use super::{
-    call::is_critical,
+    call::{deadline, is_critical},
     connection::{ConnectionContext, ResponseBody},
     unsent::Unsent,
 };
 use crate::{
     admission::{Charge, Exceeded, Full, Rank},
-    call::Subscribed,
+    call::{Method, Subscribed},
     dispatch::Dispatch as _,
+    peers::Listed,
     status::{Result, Status},
     transport::grpc::config::UNREAD_TIME,
 };
@@ -40,6 +41,8 @@ pub(crate) struct InFlight {
     place: Option<Rank>,
     is_subscription: AtomicBool,
     unsent: Unsent,
+    /// Shows a call of a tonic service to inspection. The router shows all others.
+    listed: OnceLock<Listed>,
 }
 
 impl InFlight {
@@ -55,6 +58,12 @@ impl InFlight {
             |it| it.take(1).is_ok(),
             || may_use_reserve(connection, path),
         ) {
+            admitted if connection.refusal.is_some() => {
+                admitted
+                    .into_iter()
+                    .for_each(|place| connection.accounts.of(place).give_back(1));
+                (None, connection.refusal.clone())
+            }
             // Another connection of the client has taken its last place at the same time.
             Ok(place) if connection.accounts.in_flight() > connection.accounts.max_calls => {
                 connection.accounts.of(place).give_back(1);
@@ -67,7 +76,14 @@ impl InFlight {
                 Some(refusal(connection, connection.accounts.calls.limit())),
             ),
         };
+        if let (Some(status), None) = (&refusal, &connection.refusal) {
+            connection
+                .session
+                .activity()
+                .inspect(|it| it.refused(status.message()));
+        }
         let call = Self {
+            listed: OnceLock::new(),
             connection: Arc::clone(connection),
             place,
             unsent: Unsent::default(),
@@ -81,6 +97,14 @@ impl InFlight {
         &'a self,
         request: &mut http::Request<B>,
     ) -> impl FnOnce() + use<'a, B> {
+        if let Some(activity) = self.connection.session.activity()
+            && self.connection.tonic_service(request).is_some()
+        {
+            let method = Method::Path(request.uri().path().into());
+            let deadline = deadline(request.headers(), &method).ok().flatten();
+            self.listed
+                .get_or_init(|| activity.begin(method, deadline, false));
+        }
         let method = self.connection.router.resolve(request.uri().path());
         let subscribed = method.filter(|it| it.shape.server_streams()).map(|_| {
             request
@@ -231,6 +255,11 @@ impl Recorded {
         if let Some(body) = &mut self.body {
             body.abort(status);
         }
+    }
+
+    /// [Aborts](Self::abort) the response with the reason why its connection ends.
+    pub(crate) fn end_with_connection(&mut self) {
+        self.abort(self.call.connection.abort_status());
     }
 
     /// Drops the body, and with it the handler. The chunks that it has returned are still sent.

@@ -46,9 +46,14 @@ fn answer(
         peer(request.extensions()),
         of_extensions(request.extensions()),
     );
+    let refusal = shared
+        .router
+        .peers
+        .as_ref()
+        .and_then(|it| it.revocation(&context.peer));
     let is_page = matches!(*request.method(), Method::GET | Method::HEAD);
     Box::pin(async move {
-        let mut response = context.answer(None, request).await;
+        let mut response = context.answer(refusal, request).await;
         // As the fallback of an application, the server receives the requests for its missing pages.
         if is_page
             && response.status() == StatusCode::UNSUPPORTED_MEDIA_TYPE

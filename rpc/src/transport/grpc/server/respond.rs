@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::{
     call::refused,
-    connection::{ConnectionContext, ResponseBody, grace_period_over, response_not_read},
+    connection::{ConnectionContext, ResponseBody, response_not_read},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
 };
 use crate::platform;
@@ -89,7 +89,7 @@ pub(super) async fn unless_ended<T>(
         () = connection.aborted() => {}
     }
     // Sent after the handler was dropped, so that a retry cannot overtake the clean-up of the handler.
-    let response = refused(&grace_period_over()).map(ResponseBody::Router);
+    let response = refused(&connection.abort_status()).map(ResponseBody::Router);
     // A refusal has no body.
     drop(send_head(respond, response, call));
     None
@@ -186,7 +186,7 @@ async fn send(
                 return Poll::Pending;
             }
             is_aborted = true;
-            pump.body_mut().abort(grace_period_over());
+            pump.body_mut().end_with_connection();
         }
     })
     .await;

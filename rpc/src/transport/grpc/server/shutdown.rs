@@ -72,8 +72,9 @@ impl MaxAge {
 
 /// Shutdown sequence of a connection. It starts when the server shuts down or when the connection reaches its maximum age.
 pub(crate) struct ConnectionShutdown {
-    /// Completes when the server shuts down, with the time at which calls in flight are aborted.
-    server: BoxFuture<'static, Instant>,
+    /// Complete when the server shuts down or the session ends, with the time at which calls in flight
+    /// are aborted. `FuturesUnordered` polls each only after it was woken.
+    ends: FuturesUnordered<BoxFuture<'static, Instant>>,
     server_ends: bool,
     grace: Option<Duration>,
     /// Time at which the shutdown of the connection starts. `patience` is the maximum time that it then waits for another call.
@@ -95,7 +96,9 @@ impl ConnectionShutdown {
         patience: Duration,
     ) -> Self {
         Self {
-            server: Box::pin(async move { drain_begins(&mut server).await }),
+            ends: FuturesUnordered::from_iter([Box::pin(
+                async move { drain_begins(&mut server).await },
+            ) as _]),
             server_ends: false,
             grace: max_age.grace,
             drain_at: max_age.of_new(Instant::now()),
@@ -120,15 +123,18 @@ impl ConnectionShutdown {
     }
 
     /// Also ends the connection, without a grace period, when the program closes its session.
-    pub(crate) fn ending_with(mut self, session: Session) -> Self {
+    pub(crate) fn ending_with(self, session: Session) -> Self {
         let closed = Box::pin(async move {
             session.closed().await;
             Instant::now()
         });
-        // `FuturesUnordered` polls each of the two only after it was woken.
-        let mut ends = FuturesUnordered::from_iter([self.server, closed]);
-        self.server = Box::pin(async move { ends.select_next_some().await });
+        self.ends.push(closed);
         self
+    }
+
+    /// Lets the calls in flight continue until the server shuts down.
+    pub(crate) fn spare_calls(&mut self) {
+        self.abort_at.take_if(|_| !self.server_ends);
     }
 
     /// Starts the shutdown of the connection.
@@ -155,7 +161,7 @@ impl ConnectionShutdown {
         loop {
             let next = self.due();
             select! {
-                until = &mut self.server, if !self.server_ends => {
+                Some(until) = self.ends.next() => {
                     self.server_ends = true;
                     self.begin();
                     self.abort_at = earliest(self.abort_at, Some(until));

@@ -7,7 +7,8 @@ use tonic::body::Body as TonicBody;
 use super::{call::MessageOptions, shutdown::MaxAge};
 use crate::{
     admission::{
-        Accounts, Admission, ClientGroup, FairSemaphore, Open, PendingConnections, Quota, Quotas,
+        Accounts, Admission, ClientGroup, FairSemaphore, MAX_UNKNOWN_CONNECTIONS, Open,
+        PendingConnections, Quota, Quotas,
     },
     call::{Peer, Standing},
     dispatch::BoxFuture,
@@ -75,6 +76,71 @@ impl ServerState {
         }
     }
 
+    /// Shows the limits to inspection.
+    pub(super) fn add_gauges(self: &Arc<Self>) {
+        let Some(journal) = self.router.peers.as_ref().and_then(|it| it.journal()) else {
+            return;
+        };
+        let this = Arc::downgrade(self);
+        journal.add_gauges(move || {
+            let this = this.upgrade()?;
+            let Self {
+                admission,
+                config,
+                handshakes,
+                ..
+            } = &*this;
+            let is_address = |it: &ClientGroup| matches!(it, ClientGroup::Address(_));
+            let of_identity = admission
+                .places
+                .most(|it| matches!(it, ClientGroup::Identity(_)));
+            let of_connection = this.router.peers.as_ref()?.most_calls("grpc");
+            Some(vec![
+                ("GrpcConfig::max_connections", admission.places.gauge()),
+                (
+                    "GrpcConfig::max_connections_per_address",
+                    (
+                        admission.places.most(is_address),
+                        config.max_connections_per_address,
+                    ),
+                ),
+                (
+                    "GrpcConfig::max_connections_per_identity",
+                    (of_identity, config.max_connections_per_identity),
+                ),
+                (
+                    "grpc::MAX_UNKNOWN_CONNECTIONS",
+                    (admission.unknown_places.gauge().0, MAX_UNKNOWN_CONNECTIONS),
+                ),
+                (
+                    "grpc::MAX_WAITING_CONNECTIONS",
+                    this.pending_connections.gauge(),
+                ),
+                ("GrpcConfig::max_handshakes", handshakes.gauge()),
+                (
+                    "GrpcConfig::max_handshakes_per_address",
+                    (
+                        handshakes.most(is_address),
+                        config.max_handshakes_per_address,
+                    ),
+                ),
+                ("GrpcConfig::max_calls", admission.quotas.calls.gauge()),
+                (
+                    "GrpcConfig::max_calls_per_connection",
+                    (of_connection, config.max_calls_per_connection as usize),
+                ),
+                (
+                    "GrpcConfig::max_inbound_bytes",
+                    admission.quotas.inbound_bytes.gauge(),
+                ),
+                (
+                    "GrpcServer::max_unread_bytes",
+                    admission.quotas.unread_bytes.gauge(),
+                ),
+            ])
+        });
+    }
+
     /// Counts a connection as open until the guard is dropped.
     pub(crate) fn open(self: &Arc<Self>) -> OpenConnection {
         OpenConnection {
@@ -95,9 +161,10 @@ impl ServerState {
     /// Returns the accounts of a client after its handshake.
     pub(crate) fn accounts(&self, peer: &Peer) -> Arc<Accounts> {
         let standing = self.standing(peer);
-        let max_calls = standing.map_or(max_calls_of_certificate(self.config.max_calls), |_| {
-            usize::MAX
-        });
+        let max_calls = match standing {
+            Some(_) => usize::MAX,
+            None => max_calls_of_certificate(self.config.max_calls),
+        };
         self.admission
             .accounts(ClientGroup::of(peer), standing, max_calls)
     }

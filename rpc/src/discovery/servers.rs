@@ -1,30 +1,29 @@
-//! Finds servers on the local network, with multicast DNS. The [guide](crate::guide::groups) has
-//! an example.
-//!
-//! Every host of the network can read and forge announcements. The handshake proves the key of a
-//! server, so a forged announcement can only make that server unreachable. Relays in announcements
-//! are ignored, because a client would send its token to them.
+//! Lists the servers that announce themselves, and finds their addresses.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+    time::Duration,
+};
 
 use futures_util::{
-    StreamExt as _, TryStreamExt as _,
+    StreamExt as _,
     stream::{self, BoxStream},
 };
 use iroh::{
     EndpointAddr, EndpointId, SecretKey,
     address_lookup::{self, AddressLookup, EndpointData, EndpointInfo, Item},
 };
-use iroh_mdns_address_lookup::{DiscoveryEvent, MdnsAddressLookup};
-use tokio::sync::watch;
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::mdns::Mdns;
 use crate::{
-    connection::Events,
-    observe::LogLimiter,
-    server::Router,
-    status::{Result, Status},
-    text::warn,
+    connection::Events, observe::LogLimiter, server::Router, status::Result, text::warn,
     transport::iroh::IrohPeer,
 };
 
@@ -40,34 +39,45 @@ use crate::{
 pub async fn discover(
     mut accept: impl FnMut(EndpointId) -> bool + Send + 'static,
 ) -> Result<Events<Vec<Announcement>>> {
-    let Lookup { mdns, .. } = Lookup::new(SecretKey::generate().public(), None)?;
-    let mut events = mdns.subscribe().await;
+    let mut mdns = Mdns::start(SecretKey::generate().public())?;
     let (servers, changes) = watch::channel(BTreeMap::new());
-    // The lookup drops events that are not read at once, so a task reads them.
     let task = AbortOnDropHandle::new(tokio::spawn(async move {
         let warnings = LogLimiter::<60, 10>::new();
-        while let Some(event) = events.next().await {
-            servers.send_if_modified(|servers| match event {
-                DiscoveryEvent::Discovered {
-                    endpoint_info: info,
-                    ..
-                } if accept(info.endpoint_id) => {
-                    let added = add(servers, &info);
-                    if let Err(why) = &added
-                        && warnings.permit().is_some()
-                    {
-                        warn(&format!(
-                            "ignored the announcement of {}: {why}",
-                            info.endpoint_id
-                        ));
-                    }
-                    added.is_ok()
+        // The generation of the cache and the time at which it last had each listed server.
+        let (mut cached, mut before) = (HashMap::new(), HashMap::new());
+        loop {
+            let (heard, generation) = {
+                let cache = mdns.cache.borrow_and_update();
+                (cache.servers.clone(), cache.generation)
+            };
+            let mut list = servers.borrow().clone();
+            for info in heard
+                .values()
+                .filter(|it| before.get(&it.endpoint_id) != Some(*it) && accept(it.endpoint_id))
+            {
+                if let Err(why) = add(&mut list, info)
+                    && warnings.permit().is_some()
+                {
+                    warn(&format!(
+                        "ignored the announcement of {}: {why}",
+                        info.endpoint_id
+                    ));
                 }
-                DiscoveryEvent::Expired { endpoint_id } => servers.remove(&endpoint_id).is_some(),
-                _ => false,
+            }
+            cached.extend(
+                list.keys()
+                    .filter(|it| heard.contains_key(*it))
+                    .map(|it| (*it, (generation, Instant::now()))),
+            );
+            cached.retain(|key, (then, at)| {
+                heard.contains_key(key) || *then < generation && at.elapsed() < KEPT_AFTER_FLOOD
             });
+            list.retain(|key, _| cached.contains_key(key));
+            servers.send_if_modified(|it| std::mem::replace(it, list) != *it);
+            before = heard;
+            sleep(UPDATE_INTERVAL).await;
+            let _ = timeout(KEPT_AFTER_FLOOD / 10, mdns.changed()).await;
         }
-        drop(mdns);
     }));
     let lists = stream::unfold((changes, task), |(mut changes, task)| async move {
         changes.changed().await.ok()?;
@@ -143,19 +153,13 @@ fn direct_address(info: &EndpointInfo) -> EndpointAddr {
 /// Finds the addresses of keys on the local network, and optionally announces a server.
 #[derive(Debug)]
 pub(crate) struct Lookup {
-    mdns: MdnsAddressLookup,
+    mdns: Mdns,
     services: Option<String>,
 }
 
 impl Lookup {
     pub(crate) fn new(key: EndpointId, announced: Option<&Router>) -> Result<Self> {
-        let builder = MdnsAddressLookup::builder().service_name("blixard");
-        let mdns = builder.advertise(announced.is_some()).build(key).map_err(|error| {
-            Status::unavailable(format!(
-                "cannot use multicast DNS, which needs a network with a default route and UDP port \
-                 5353: {error:#}"
-            ))
-        })?;
+        let mdns = Mdns::start(key)?;
         let services = announced.map(|router| list(router.names()));
         Ok(Self { mdns, services })
     }
@@ -167,16 +171,35 @@ impl AddressLookup for Lookup {
         let addresses: std::collections::BTreeSet<_> = data.ip_addrs().copied().collect();
         let mut data = EndpointData::from(addresses);
         data.set_user_data(self.services.as_ref().and_then(|it| it.parse().ok()));
-        self.mdns.publish(&data);
+        if self.services.is_some() {
+            self.mdns.announced.send_replace(data);
+        }
     }
 
     fn resolve(
         &self,
         key: EndpointId,
     ) -> Option<BoxStream<'static, Result<Item, address_lookup::Error>>> {
-        let direct =
-            |item: Item| Item::new(direct_address(item.endpoint_info()).into(), "mdns", None);
-        Some(self.mdns.resolve(key)?.map_ok(direct).boxed())
+        let found = stream::unfold(
+            (self.mdns.cache.clone(), None),
+            move |(mut cache, last): (_, Option<EndpointInfo>)| async move {
+                let info = cache
+                    .wait_for(|it| {
+                        it.servers
+                            .get(&key)
+                            .is_some_and(|it| Some(it) != last.as_ref())
+                    })
+                    .await
+                    .ok()?
+                    .servers[&key]
+                    .clone();
+                Some((
+                    Ok(Item::new(direct_address(&info).into(), "mdns", None)),
+                    (cache, Some(info)),
+                ))
+            },
+        );
+        Some(found.take_until(sleep(LOOKUP_TIME)).boxed())
     }
 }
 
@@ -195,6 +218,14 @@ fn list<'a>(services: impl Iterator<Item = &'a str>) -> String {
 
 /// A string in a TXT record has at most 255 bytes, including its name.
 const MAX_LIST_BYTES: usize = 240;
+
+const LOOKUP_TIME: Duration = Duration::from_secs(10);
+
+/// Minimum time between two lists. Each takes a pass over the whole cache.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time for which a server stays listed after a flood has emptied the cache.
+const KEPT_AFTER_FLOOD: Duration = Duration::from_secs(120);
 
 /// End of a list that is incomplete.
 const MORE: &str = "+";

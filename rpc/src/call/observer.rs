@@ -9,16 +9,14 @@ use std::{
 use bytes::Bytes;
 use pin_project_lite::pin_project;
 
-use crate::{
-    call::{Batch, Body, BodyStream, Response},
-    code::Code,
-    metadata::Metadata,
-    platform::Instant,
-    status::Result,
+use super::{
+    payload::{Batch, Body, BodyStream},
+    response::Response,
 };
+use crate::{code::Code, metadata::Metadata, platform::Instant, status::Result};
 
 /// Observes a call until its end.
-pub(super) trait Observer: Send + Unpin + 'static {
+pub(crate) trait Observer: Send + Unpin + 'static {
     /// Runs one poll of the call.
     fn step<T>(&self, step: impl FnOnce() -> T) -> T {
         step()
@@ -35,7 +33,7 @@ pub(super) trait Observer: Send + Unpin + 'static {
 
 /// Runs `call` with an observer, which stays with the response stream until the stream ends.
 #[inline]
-pub(super) fn observe<F: Observer, C>(
+pub(crate) fn observe<F: Observer, C>(
     observer: F,
     deadline: Option<Instant>,
     call: impl FnOnce() -> C,
@@ -53,7 +51,7 @@ pub(super) fn observe<F: Observer, C>(
 
 pin_project! {
     // An `async fn` would store the observer and the call twice.
-    pub(super) struct Observed<F: Observer, C> {
+    pub(crate) struct Observed<F: Observer, C> {
         guard: Guard<F>,
         #[pin]
         call: C,
@@ -90,7 +88,7 @@ impl<F: Observer, C: Future<Output = Result<Response>>> Future for Observed<F, C
 }
 
 /// Wraps a stream so that `counted` receives the size of each message.
-pub(super) fn counted(body: Body, counted: impl Fn(usize) + Send + Unpin + 'static) -> Body {
+pub(crate) fn counted(body: Body, counted: impl Fn(usize) + Send + Unpin + 'static) -> Body {
     Body::stream(Counted { body, counted })
 }
 

@@ -1,0 +1,6 @@
+//! `blixard inspect`.
+
+mod command;
+mod rows;
+
+pub(crate) use command::Inspect;

@@ -1,0 +1,157 @@
+//! [`Mdns`]: sends and caches announcements, in the format of iroh's lookup for multicast DNS.
+
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use data_encoding::BASE32_NOPAD;
+use iroh::{
+    EndpointAddr, EndpointId,
+    address_lookup::{EndpointData, EndpointInfo},
+};
+use swarm_discovery::{Discoverer, DropGuard, IpClass, Peer};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, watch},
+    time::sleep,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    observe::LogLimiter,
+    status::{Result, Status},
+    text::warn,
+};
+
+/// Estimated memory of the cached announcements, enough for about 10,000 servers. Beyond it, the cache is
+/// emptied, and fills again with the servers that still announce themselves.
+pub const MAX_CACHE_BYTES: usize = 32 << 20;
+
+#[derive(Debug)]
+pub(super) struct Mdns {
+    pub(super) cache: watch::Receiver<Cache>,
+    pub(super) announced: watch::Sender<EndpointData>,
+    _task: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    pub(super) servers: HashMap<EndpointId, EndpointInfo>,
+    /// Number of times that the cache was emptied.
+    pub(super) generation: u64,
+}
+
+impl Mdns {
+    pub(super) fn start(key: EndpointId) -> Result<Self> {
+        let ((servers, cache), (announced, mut own)) = (
+            watch::channel(Cache::default()),
+            watch::channel(EndpointData::default()),
+        );
+        let (mut library, mut full) = listen(key, &servers)?;
+        let task = tokio::spawn(async move {
+            let warnings = LogLimiter::<60, 1>::new();
+            loop {
+                tokio::select! {
+                    Ok(()) = own.changed() => {}
+                    () = full.notified() => {
+                        if warnings.permit().is_some() {
+                            warn("the announcements on the local network exceed `MAX_CACHE_BYTES`; \
+                                  stop the host that floods it, or connect with tickets");
+                        }
+                        // The library has a table without a limit, which only its end frees.
+                        drop(library);
+                        (library, full) = restart(key, &servers).await;
+                    }
+                }
+                announce(&library, &own.borrow_and_update());
+            }
+        });
+        Ok(Self {
+            cache,
+            announced,
+            _task: AbortOnDropHandle::new(task),
+        })
+    }
+
+    pub(super) async fn changed(&mut self) {
+        // The task of this value owns the sender.
+        let _ = self.cache.changed().await;
+    }
+}
+
+async fn restart(key: EndpointId, cache: &watch::Sender<Cache>) -> (DropGuard, Arc<Notify>) {
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        cache.send_modify(|it| {
+            *it = Cache {
+                servers: HashMap::new(),
+                generation: it.generation + 1,
+            }
+        });
+        if let Ok(started) = listen(key, cache) {
+            return started;
+        }
+    }
+}
+
+/// Starts the library. The second value is notified when its table is full.
+fn listen(key: EndpointId, cache: &watch::Sender<Cache>) -> Result<(DropGuard, Arc<Notify>)> {
+    let (cache, full) = (cache.clone(), Arc::new(Notify::new()));
+    let (on_full, mut sizes, mut total_bytes) = (Arc::clone(&full), HashMap::new(), 0);
+    let heard = move |name: &str, peer: &Peer| {
+        // The library also keeps the names that are no keys.
+        total_bytes -= sizes.remove(name).unwrap_or(0);
+        if !peer.is_expiry() {
+            let bytes = 3000 + 64 * peer.addrs().len() + 128 * peer.txt_attributes().count();
+            if total_bytes + bytes > MAX_CACHE_BYTES {
+                return on_full.notify_one();
+            }
+            total_bytes += bytes;
+            sizes.insert(name.to_owned(), bytes);
+        }
+        let Some(other) = name.parse::<EndpointId>().ok().filter(|it| *it != key) else {
+            return;
+        };
+        let address = peer
+            .addrs()
+            .iter()
+            .map(|it| SocketAddr::from(*it))
+            .fold(other.into(), EndpointAddr::with_ip_addr);
+        let info = EndpointInfo::from(address).with_user_data(
+            peer.txt_attribute(USER_DATA)
+                .flatten()
+                .and_then(|it| it.parse().ok()),
+        );
+        cache.send_if_modified(|cache| {
+            if peer.is_expiry() {
+                return cache.servers.remove(&other).is_some();
+            }
+            cache.servers.insert(other, info.clone()) != Some(info)
+        });
+    };
+    let name = BASE32_NOPAD.encode(key.as_bytes()).to_ascii_lowercase();
+    let library = Discoverer::new_interactive("blixard".to_owned(), name)
+        .with_ip_class(IpClass::Auto)
+        .with_callback(heard);
+    let library = library.spawn(&Handle::current()).map_err(|error| {
+        Status::unavailable(format!(
+            "cannot use multicast DNS, which needs a network with a default route and UDP port \
+             5353: {error}"
+        ))
+        .with_source(error)
+    })?;
+    Ok((library, full))
+}
+
+fn announce(library: &DropGuard, own: &EndpointData) {
+    library.remove_all();
+    let mut addresses = Vec::from_iter(own.ip_addrs());
+    addresses.sort_by_key(|it| it.port());
+    for same in addresses.chunk_by(|one, other| one.port() == other.port()) {
+        library.add(same[0].port(), same.iter().map(|it| it.ip()).collect());
+    }
+    if let Some(text) = own.user_data() {
+        // Fails only for a longer text than the list of services can be.
+        let _ = library.set_txt_attribute(USER_DATA.to_owned(), Some(text.to_string()));
+    }
+}
+
+const USER_DATA: &str = "user-data";
