@@ -57,6 +57,17 @@ async fn the_store_works_on_every_member() {
     assert_eq!(user.json("blixard kv rm a/2").await["changed"], false);
     assert_eq!(user.ok("blixard kv ls -C viewer").await, "a/1\na/3\nb");
     user.fails("blixard kv get a/2", 1, "NOT_FOUND").await;
+    assert!(
+        user.ok("blixard node inspect -n 2 --show calls")
+            .await
+            .contains("/blixard.raft.v1.")
+    );
+    user.fails(
+        "blixard node inspect -n 2 -C viewer",
+        1,
+        "PERMISSION_DENIED",
+    )
+    .await;
     user.fails("blixard kv rm b -C viewer", 1, "PERMISSION_DENIED")
         .await;
     user.fails("blixard kv put b 1 -C viewer", 1, "PERMISSION_DENIED")

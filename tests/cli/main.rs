@@ -13,6 +13,7 @@ mod files;
 mod forwarding;
 mod grpcurl;
 mod guide;
+mod inspect;
 #[allow(dead_code, reason = "these tests have their own server")]
 #[path = "../foreign/program.rs"]
 mod program;

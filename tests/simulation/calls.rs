@@ -196,7 +196,7 @@ impl Caller {
                 }
                 Ok(end) => {
                     return ledger.check(
-                        matches!(&end, Some(Err(it)) if it.code() == Code::FailedPrecondition)
+                        matches!(&end, Some(Err(it)) if it.code() == Code::FailedPrecondition || it.code() == Code::PermissionDenied && ledger.facts().revoked.keys().any(|it| it.0 == self.from))
                             && !self.is_calm(Duration::ZERO),
                         || format!("3: a subscription ends with {end:?}"),
                     );

@@ -13,8 +13,6 @@ use blixard_rpc::testing::{Host, Simulation};
 pub type Node = usize;
 
 pub const SECOND: Duration = Duration::from_secs(1);
-/// Time after the end of a fault within which calls and subscriptions work again.
-pub const RECOVERY: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub struct Ledger {
@@ -23,6 +21,10 @@ pub struct Ledger {
     pub hosts: Arc<[Host]>,
     /// Limit for messages on the servers. Clients allow more.
     pub max_bytes: usize,
+    pub has_logins: bool,
+    pub is_inspected: bool,
+    /// Whether all hosts ping once a minute.
+    pub is_quiet: bool,
     facts: Arc<Mutex<Facts>>,
 }
 
@@ -33,6 +35,8 @@ pub struct Facts {
     pub troubles: Vec<Trouble>,
     /// Time since which a client (first) takes no calls of a server (second).
     pub dismissed: BTreeMap<(Node, Node), Duration>,
+    /// Time since which a server (second) has revoked a client (first), or `None` after that has ended.
+    pub revoked: BTreeMap<(Node, Node), Option<Duration>>,
     pub violations: Vec<String>,
 }
 
@@ -63,6 +67,9 @@ impl Ledger {
             hosts: (0..servers + clients).map(host).collect(),
             servers,
             max_bytes: [50_000, 1 << 20][sim.random(0..2) as usize],
+            has_logins: sim.random(0..2) == 0,
+            is_inspected: sim.random(0..2) == 0,
+            is_quiet: sim.random(0..8) == 0,
             sim,
             facts: Arc::default(),
         }
@@ -70,6 +77,11 @@ impl Ledger {
 
     pub fn facts(&self) -> MutexGuard<'_, Facts> {
         self.facts.lock().unwrap()
+    }
+
+    /// Returns the time after the end of a fault within which calls and subscriptions work again.
+    pub fn recovery(&self) -> Duration {
+        SECOND * if self.is_quiet { 60 } else { 30 }
     }
 
     pub fn below(&self, end: usize) -> usize {
@@ -110,7 +122,7 @@ impl Ledger {
             it.nodes
                 .iter()
                 .all(|node| *node == from || to.contains(node))
-                && it.ended.is_none_or(|end| end + RECOVERY > since)
+                && it.ended.is_none_or(|end| end + self.recovery() > since)
         };
         self.facts()
             .troubles

@@ -9,6 +9,8 @@
 )]
 
 mod calls;
+mod fleet;
+mod guard;
 mod ledger;
 mod network;
 mod nodes;
@@ -33,7 +35,7 @@ fn generated_scenarios_keep_the_invariants() {
             }
             Err(_) => failed.push(format!("seed {seed}: panicked")),
         }
-        if failed.len() >= 2000 {
+        if failed.len() as u64 > (seeds.end - seeds.start) / 100 {
             break;
         }
     }

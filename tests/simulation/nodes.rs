@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use blixard_rpc::{
-    Channel, Group, Layer as _, Router, SizeLimits, connect,
-    middleware::{Measure, Retry},
+    Channel, Group, Layer as _, NetworkConfig, Router, SizeLimits, connect,
+    link::LivenessConfig,
+    middleware::{Allow, Authorize, Measure, Retry},
     observe::Metrics,
     peers::{ConnectedPeers, PeerEvent, Session},
     runner::Migration,
@@ -14,7 +15,8 @@ use blixard_rpc::{
 };
 
 use crate::{
-    ledger::{Ledger, Node},
+    guard::{DoorServer, Guard, log_in},
+    ledger::{Ledger, Node, SECOND},
     service::{HealthServer, WorkServer, Worker},
 };
 
@@ -49,7 +51,22 @@ impl Server {
                 }
             }
         });
-        let settings = serve(router(ledger, node, &metrics).peers(&peers))
+        let guard = Guard(ledger.clone());
+        ledger
+            .facts()
+            .revoked
+            .iter_mut()
+            .filter(|it| it.0.1 == node)
+            .for_each(|it| *it.1 = None);
+        let mut router = router(ledger, node, &metrics)
+            .add(DoorServer::new(guard.clone()))
+            .layer(Authorize::new(guard.clone()));
+        if ledger.is_inspected {
+            router = router.inspect(Allow::peers([ledger.host("operator").key().public()]));
+        }
+        let settings = serve(router.peers(&peers))
+            .admit(|it| guard.admit(it))
+            .network(network(ledger))
             .key(host.key())
             .bind("0.0.0.0:7")
             .grpc("0.0.0.0:80")
@@ -198,10 +215,20 @@ async fn open<T: 'static>(
     if style.offers() {
         settings = settings.offer_with(few_places(router(ledger, node, metrics)));
     }
+    if ledger.has_logins {
+        let ledger = ledger.clone();
+        settings = settings.on_connect(|to| log_in(ledger, to));
+    }
     let host = &ledger.hosts[node];
-    host.run(settings.key(host.key()).limits(sizes(ledger, node)).lazy())
-        .await
-        .unwrap()
+    host.run(
+        settings
+            .network(network(ledger))
+            .key(host.key())
+            .limits(sizes(ledger, node))
+            .lazy(),
+    )
+    .await
+    .unwrap()
 }
 
 fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
@@ -211,6 +238,16 @@ fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
         .add(WorkServer::new(worker))
         .layer(Measure::server(metrics))
         .limits(sizes(ledger, node))
+}
+
+fn network(ledger: &Ledger) -> NetworkConfig {
+    let quiet = ledger.is_quiet.then(|| LivenessConfig {
+        interval: 60 * SECOND,
+        ..LivenessConfig::default()
+    });
+    quiet
+        .into_iter()
+        .fold(NetworkConfig::new(), NetworkConfig::liveness)
 }
 
 fn sizes(ledger: &Ledger, node: Node) -> SizeLimits {

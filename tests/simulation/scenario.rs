@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    Result,
+    ConnectClient as _, Peer, Result,
+    inspect::{Inspect as _, InspectClient, Query},
     runner::{Carry, MigrationStrategy, Prefer},
     testing::Simulation,
 };
@@ -14,7 +15,7 @@ use tokio::{
 
 use crate::{
     calls::{All, Caller},
-    ledger::{Kind, Ledger, Node, RECOVERY, SECOND},
+    ledger::{Kind, Ledger, Node, SECOND},
     nodes::{Client, Server, Style, layered, members},
 };
 
@@ -46,7 +47,7 @@ pub async fn run(sim: Simulation) -> Result<(String, Vec<String>)> {
         }
         it.repair();
         it.work().await;
-        sleep(RECOVERY + 6 * SECOND).await;
+        sleep(ledger.recovery() + 6 * SECOND).await;
     }
     it.work().await;
     it.end().await;
@@ -148,7 +149,7 @@ impl Scenario {
         let pair @ [node, _] = ledger.pick(&[[client, server], [server, client]]);
         let [one, other] = pair.map(|it| &ledger.hosts[it]);
         let is_awake = !pair.iter().any(|it| self.frozen.contains(it));
-        match ledger.below(16) {
+        match ledger.below(17) {
             kind @ 0..=4 => {
                 self.lasting(pair, Kind::Outage);
                 match kind {
@@ -202,6 +203,7 @@ impl Scenario {
                     .peers
                     .close(ledger.hosts[client].key().public(), "kicked");
             }
+            15 if is_awake => self.revoke(client, server),
             _ if is_awake => self.regroup(at),
             _ => {}
         }
@@ -247,8 +249,50 @@ impl Scenario {
             .serving
             .as_ref()
             .unwrap()
-            .apply(MigrationStrategy::new(carry))
+            .apply(MigrationStrategy::new(carry).service("Door", Carry::default()))
             .unwrap();
+    }
+
+    fn revoke(&mut self, client: Node, server: Node) {
+        let (ledger, peers) = (self.ledger.clone(), self.servers[server].peers.clone());
+        let host = &ledger.hosts[client];
+        let names = [
+            Peer::from(host.key().public()),
+            Peer::Address((host.ip(), 0).into()),
+        ];
+        ledger.note(format!("server{server} revokes {host}"));
+        names.iter().for_each(|it| _ = peers.revoke(it, "stolen"));
+        ledger
+            .facts()
+            .revoked
+            .insert((client, server), Some(ledger.elapsed()));
+        self.lasting([client, server], Kind::Outage);
+        self.repairs.push(Box::new(move || {
+            ledger.check(
+                peers.sessions().iter().all(|it| *it.peer() != names[0]),
+                || "9: a revoked client is listed".to_owned(),
+            );
+            names.iter().for_each(|it| _ = peers.reinstate(it));
+            ledger.facts().revoked.insert((client, server), None);
+        }));
+    }
+
+    /// Compares the answers of inspection with the list of an idle server.
+    async fn inspect(&self, server: &Server) {
+        let (ledger, operator) = (&self.ledger, self.ledger.host("operator"));
+        let client = operator
+            .run(InspectClient::connect(&server.ticket).key(operator.key()))
+            .await
+            .unwrap();
+        let listed = operator
+            .run(client.connections(Query::default()))
+            .await
+            .unwrap();
+        let calls = operator.run(client.calls(Query::default())).await.unwrap();
+        let own = server.peers.sessions().len() as u64;
+        ledger.check(listed.total == own && calls.total == 0, || {
+            format!("9: inspection of {own} idle connections shows {listed:?} and {calls:?}")
+        });
     }
 
     fn close(&mut self, at: usize) {
@@ -322,6 +366,11 @@ impl Scenario {
         let ledger = self.ledger.clone();
         sleep(2 * SECOND).await;
         self.subscriptions.iter().for_each(|it| it.1.abort());
+        if ledger.is_inspected {
+            sleep(20 * SECOND).await;
+            self.inspect(&self.servers[ledger.below(ledger.servers)])
+                .await;
+        }
         for at in 0..self.clients.len() {
             self.check_states(at).await;
             if ledger.below(2) == 0 {
@@ -357,13 +406,18 @@ impl Scenario {
     async fn check_states(&self, at: usize) {
         let (ledger, client) = (&self.ledger, &self.clients[at]);
         let host = &ledger.hosts[ledger.servers + at];
+        let event = if ledger.has_logins {
+            "has logged in"
+        } else {
+            "opens"
+        };
         let counts = || {
             (
                 *client.connections.lock().unwrap(),
                 ledger
                     .timeline()
                     .lines()
-                    .filter(|it| it.contains(&format!("{host}    opens")))
+                    .filter(|it| it.contains(&format!("{host}    {event}")))
                     .count(),
             )
         };
@@ -372,7 +426,7 @@ impl Scenario {
         for _ in 0..2 {
             ledger.reset(host, &ledger.hosts[client.servers[0]]);
             host.spawn(self.forward(at).post());
-            sleep(SECOND / 30).await;
+            sleep(SECOND / 20).await;
         }
         let opened = counts().1 - before.1;
         sleep(SECOND).await;

@@ -74,6 +74,15 @@ impl Worker {
             dismissed.is_none_or(|at| ledger.elapsed() < at + 5 * SECOND),
             || format!("4: a dismissed server has started call {id}"),
         );
+        let revoked = ledger
+            .facts()
+            .revoked
+            .get(&(job.caller as usize, *node))
+            .copied()
+            .flatten();
+        ledger.check(revoked.is_none(), || {
+            format!("9: a revoked client has started call {id}")
+        });
         if ledger.sickness(*node).0 {
             return Err(Status::unavailable("no database"));
         }

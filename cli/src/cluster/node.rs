@@ -19,6 +19,7 @@ use super::{
     nodes::{NodeArgs, Nodes, failure},
 };
 use crate::{
+    commands::View,
     error::{Error, Result},
     output::{Output, table},
 };
@@ -35,6 +36,14 @@ pub(crate) enum Node {
         #[command(flatten)]
         scope: NodeArgs,
     },
+    /// Shows the connections, calls in flight, refusals and limits of a node
+    #[command(after_help = "Examples:\n  blixard node inspect --node 2 --older-than 10s")]
+    Inspect {
+        #[command(flatten)]
+        scope: NodeArgs,
+        #[command(flatten)]
+        view: View,
+    },
     /// Lists and changes the members of a cluster; the same as `blixard member`
     #[command(after_help = "Examples:\n  blixard node member ls", mut_subcommands = below_node)]
     Member(MemberCommand),
@@ -48,6 +57,18 @@ impl Node {
             )),
             Self::Shared(command) => command.run().await.map_err(failure),
             Self::Member(command) => member::run(command, output).await,
+            Self::Inspect { scope, view } => {
+                scope
+                    .with(output, async |nodes| {
+                        match Vec::from_iter(nodes.selected())[..] {
+                            [id] => view.show(async || Ok(nodes.channel(id)), output).await,
+                            ref all => Err(Error::usage(format!(
+                                "choose one of the nodes {all:?} with --node"
+                            ))),
+                        }
+                    })
+                    .await
+            }
             Self::Status { folder, mut scope } => {
                 scope.cluster.cluster = folder.or(scope.cluster.cluster);
                 scope.with(output, status).await

@@ -21,3 +21,5 @@ pub(crate) use self::{
     expose::Expose, health::Health, import::Import, inspect::Inspect, key::Key, list::List,
     ping::Ping, proxy::Proxy, target::Target, ticket::Ticket,
 };
+#[cfg(feature = "node")]
+pub(crate) use inspect::View;

@@ -34,6 +34,15 @@ test("user text stays text", async () => {
   await guest.close();
 });
 
+for (const [event, leave] of [["closed", (tab) => tab.close()], ["left", (tab) => tab.send("Page.navigate", { url: "about:blank" })]]) {
+  test(`a tab leaves the list when it is ${event}`, async () => {
+    const guest = await join("Guest");
+    await online(3, ada);
+    await leave(guest);
+    await within(3, online(2, ada));
+  });
+}
+
 test("a refused message stays in its field", async () => {
   await submit(ada, "  ");
   await shows(ada, "#error", "enter a name and a message");
@@ -53,11 +62,13 @@ test("several refused messages all stay in the field", async () => {
 });
 
 for (const signal of ["SIGTERM", "SIGKILL"]) {
-  test(`tabs reconnect after ${signal} and a restart`, async () => {
+  test(`tabs reconnect after ${signal} and 15 s without a server`, async () => {
     await server.stop(signal);
+    const outage = sleep(15_000);
     for (const tab of [ada, grace]) await shows(tab, "#state", "Connecting…");
+    await outage;
     server = await serve(server.page.port, server.relay.port);
-    await online(2, ada, grace);
+    await within(20, online(2, ada, grace));
     await say(grace, `Back after ${signal}`);
     await haveAllLines(ada, grace);
   });
@@ -78,6 +89,12 @@ for (const [length, wait] of [
     await say(grace, "Awake again");
     await haveAllLines(ada, grace);
   });
+}
+
+async function within(seconds, done) {
+  const began = Date.now();
+  await done;
+  assert.ok(Date.now() - began < seconds * 1000, `took ${Date.now() - began} ms`);
 }
 
 async function join(name) {

@@ -72,6 +72,7 @@ impl Destination {
         // A connector may return one connection to several pools.
         let _ = self.0.parent.set(parent.clone());
         parent.follow(self);
+        self.0.changed.notify_waiters();
     }
 
     /// Publishes the changes of `source` here too.
@@ -111,7 +112,7 @@ impl Destination {
         .await;
     }
 
-    fn with_parents(&self) -> impl Iterator<Item = &Self> {
+    pub(super) fn with_parents(&self) -> impl Iterator<Item = &Self> {
         iter::successors(Some(self), |it| it.0.parent.get())
     }
 

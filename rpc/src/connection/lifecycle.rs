@@ -70,6 +70,17 @@ impl Lifecycle {
         self.destination.until(|| self.reason(|_| true)).await
     }
 
+    /// Waits until a pool has taken the connection into use, or the connection takes no calls.
+    #[cfg(feature = "iroh")]
+    pub(crate) async fn adopted(&self) {
+        self.destination
+            .until(|| {
+                (self.destination.with_parents().count() > 1 || self.refusal().is_some())
+                    .then_some(())
+            })
+            .await;
+    }
+
     pub(crate) async fn retired(&self) -> Status {
         self.destination.until(|| self.refusal()).await
     }

@@ -175,11 +175,6 @@ impl Silence {
         self.step * self.steps
     }
 
-    /// Returns the length including the step in which the last packet has arrived.
-    pub(super) fn max_length(&self) -> Duration {
-        self.length() + self.step
-    }
-
     /// Returns whether the peer has left a probe unanswered.
     pub(super) fn has_missed_probe(&self) -> bool {
         self.steps > PROBE_AFTER

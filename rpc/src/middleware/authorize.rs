@@ -114,9 +114,11 @@ impl Caller<'_> {
     /// Returns the connection of the caller, with the values that its admission or its login has set.
     ///
     /// # Errors
-    /// Returns the error of [`Context::session`](crate::Context::session).
+    /// Returns the error of [`Context::session`](crate::Context::session), and `UNAVAILABLE` if the
+    /// connection has ended.
     pub fn session(&self) -> Result<&Session> {
-        self.session.ok_or_else(Session::unknown)
+        let session = self.session.ok_or_else(Session::unknown)?;
+        session.check_alive().map(|()| session)
     }
 }
 

@@ -51,8 +51,9 @@ struct State {
     values: Vec<Arc<dyn Any + Send + Sync>>,
     offer: Option<Arc<LazyLock<Channel, Offer>>>,
     unlist: Option<Unlist>,
-    /// Time at which the same peer has last offered its services on a newer connection.
-    superseded_at: Option<Instant>,
+    /// Time at which the same peer has last offered its services on a newer connection, and the number
+    /// of checks that have found packets on this one since.
+    superseded: Option<(Instant, u8)>,
 }
 
 /// Opens the channel to the services of a peer. A peer that is never called then costs no tasks.
@@ -61,8 +62,9 @@ pub(crate) type Offer = Box<dyn FnOnce() -> Channel + Send>;
 /// Time in which a connection that has survived an outage answers, after a new one has succeeded.
 const REPLACED_AFTER: Duration = Duration::from_secs(5);
 
-/// Time in which the last packets of a process arrive.
-const LAST_PACKETS: Duration = Duration::from_secs(1);
+/// Number of checks that the last packets of a process can reach. A time would not do, because this
+/// side may be paused.
+const LAST_PACKETS: u8 = 2;
 
 type Unlist = Box<dyn FnOnce(&Session, Status) + Send>;
 
@@ -178,29 +180,39 @@ impl Session {
         )));
     }
 
-    /// Records how long a suspected peer has been silent.
+    /// Records a check for packets of the peer.
     ///
     /// An agent keeps its connection through an outage. If it has dialled again, and this connection has
     /// been silent since, it has restarted. Streams to it would otherwise wait for the old process.
-    pub(crate) fn set_silence(&self, silence: Option<Duration>) {
-        let superseded = lock(&self.0.state).superseded_at.map(|at| at.elapsed());
-        match (silence, superseded) {
-            (None, _) => _ = self.lifecycle().enter(Phase::Ready),
-            (Some(silence), Some(ago))
-                if (REPLACED_AFTER..silence + LAST_PACKETS).contains(&ago) =>
-            {
-                self.close("the client was silent when its key connected again")
-            }
-            _ => {
-                _ = self
-                    .lifecycle()
-                    .enter(Phase::Suspect(Status::unavailable("the peer is silent")))
-            }
+    pub(crate) fn set_silence(&self, is_heard: bool, is_suspect: bool) {
+        let is_replaced = lock(&self.0.state)
+            .superseded
+            .as_mut()
+            .is_some_and(|(at, heard)| {
+                *heard = heard.saturating_add(is_heard.into());
+                *heard <= LAST_PACKETS && at.elapsed() >= REPLACED_AFTER
+            });
+        if !is_suspect {
+            self.lifecycle().enter(Phase::Ready);
+        } else if is_replaced {
+            self.close("the client was silent when its key connected again");
+        } else {
+            self.lifecycle()
+                .enter(Phase::Suspect(Status::unavailable("the peer is silent")));
         }
     }
 
     pub(super) fn supersede(&self) {
-        lock(&self.0.state).superseded_at = Some(Instant::now());
+        lock(&self.0.state).superseded = Some((Instant::now(), 0));
+    }
+
+    /// Checks that an incoming call may begin. The transport closes the connection a moment after its
+    /// session, and a call in between would find no login.
+    #[inline]
+    pub(crate) fn check_alive(&self) -> Result<()> {
+        self.lifecycle()
+            .end()
+            .map_or(Ok(()), |reason| Err(self.refusal(&reason)))
     }
 
     /// Checks that the connection takes calls.

@@ -231,6 +231,12 @@ pub struct Host {
 }
 
 impl Host {
+    /// Returns the address of this host.
+    #[must_use]
+    pub fn ip(&self) -> std::net::IpAddr {
+        self.process().ip()
+    }
+
     /// Runs a future on this host, and waits for it. The servers and channels that it creates belong to
     /// the host.
     ///

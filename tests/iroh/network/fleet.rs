@@ -23,7 +23,7 @@ use blixard_rpc::{
 };
 use blixard_tests::net::soon;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 use iroh::dns::DnsResolver;
 
 use super::{
@@ -149,6 +149,54 @@ fn servers_are_discovered_beside_malformed_announcements() {
             answers(connect(&found[0])).await;
             trusted.shutdown().await;
             assert_eq!(soon(lists.next()).await.unwrap(), []);
+        });
+    });
+}
+
+#[test]
+fn a_flood_of_announcements_empties_the_cache_and_keeps_the_list() {
+    in_lab(&[], || {
+        lab::run(
+            "ip link add near up type veth peer far; ip link set far up
+                  ip address add 10.9.0.1/24 dev near; ip route add default dev near",
+        );
+        block_on(async {
+            let server = serve(Handler::router())
+                .bind("10.9.0.1:0")
+                .announce()
+                .spawn()
+                .await
+                .unwrap();
+            let (key, (heard, mut hearings)) =
+                (server.id(), tokio::sync::mpsc::unbounded_channel());
+            let mut lists = discover(move |it| it == key && heard.send(()).is_ok())
+                .await
+                .unwrap();
+            while soon(lists.next()).await.unwrap()[0].services.is_empty() {}
+            while hearings.try_recv().is_ok() {}
+            let socket = UdpSocket::bind("10.9.0.1:0").unwrap();
+            // The server is new only to a cache that was emptied.
+            for number in (0..100_000).take_while(|_| hearings.is_empty()) {
+                // These names are no keys, but the library keeps them.
+                socket
+                    .send_to(
+                        &announcement(&format!("{number:08x}"), ""),
+                        "224.0.0.251:5353",
+                    )
+                    .unwrap();
+                if number % 10 == 0 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            }
+            soon(hearings.recv()).await.unwrap();
+            answers(connect(key).local_network()).await;
+            assert!(
+                lists
+                    .next()
+                    .now_or_never()
+                    .flatten()
+                    .is_none_or(|it| it.len() == 1)
+            );
         });
     });
 }

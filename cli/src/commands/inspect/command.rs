@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    Code,
+    Channel, Code,
     inspect::{Inspect as _, InspectClient, Query},
 };
 use clap::{Args, ValueEnum};
@@ -14,13 +14,13 @@ use crate::{
     duration,
     error::{Error, Result},
     output::Output,
-    session::{Session, SessionArgs},
+    session::SessionArgs,
     text::pasted,
 };
 
 /// Show the connections, calls in flight, refusals and limits of a server
 ///
-/// The server must enable this with `serve(..).inspect(rule)`. Nodes answer their administrators.
+/// The server must enable this with `serve(..).inspect(rule)`. For nodes, see also `blixard node inspect`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   blixard inspect \"$TICKET\" --key operator.key
@@ -29,6 +29,12 @@ use crate::{
 pub(crate) struct Inspect {
     #[command(flatten)]
     session: SessionArgs,
+    #[command(flatten)]
+    view: View,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct View {
     /// Show only these sections, separated by commas
     #[arg(long, value_name = "SECTION", value_delimiter = ',')]
     show: Vec<Section>,
@@ -69,43 +75,56 @@ enum Section {
 
 impl Inspect {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
-        let shown = self.session.run(async |session| {
-            loop {
-                match self.report(session, output).await {
-                    Ok(report) => {
-                        if self.watch && output.is_pretty() {
-                            output.raw(CLEAR_SCREEN)?;
-                        }
-                        output.result(&report.json, report.lines)?;
+        self.session
+            .run(async |session| {
+                self.view
+                    .show(async || session.connect().await, output)
+                    .await
+            })
+            .await
+    }
+}
+
+impl View {
+    pub(crate) async fn show(
+        &self,
+        connect: impl AsyncFn() -> Result<Channel>,
+        output: Output,
+    ) -> Result<()> {
+        loop {
+            match async { self.report(connect().await?, output).await }.await {
+                Ok(report) => {
+                    if self.watch && output.is_pretty() {
+                        output.raw(CLEAR_SCREEN)?;
                     }
-                    Err(error)
-                        if self.watch
-                            && matches!(
-                                error.code,
-                                Some(Code::Unavailable | Code::DeadlineExceeded)
-                            ) =>
-                    {
-                        output.error(&error)
-                    }
-                    Err(error) => return Err(error),
+                    output.result(&report.json, report.lines)?;
                 }
-                if !self.watch {
-                    return Ok(());
+                Err(error)
+                    if self.watch
+                        && matches!(
+                            error.code,
+                            Some(Code::Unavailable | Code::DeadlineExceeded)
+                        ) =>
+                {
+                    output.error(&error)
                 }
-                sleep(self.interval).await;
+                Err(error) if error.code == Some(Code::Unimplemented) => {
+                    return Err(Error {
+                        message: NOT_ENABLED.to_owned(),
+                        ..error
+                    });
+                }
+                Err(error) => return Err(error),
             }
-        });
-        shown.await.map_err(|error| match error.code {
-            Some(Code::Unimplemented) => Error {
-                message: NOT_ENABLED.to_owned(),
-                ..error
-            },
-            _ => error,
-        })
+            if !self.watch {
+                return Ok(());
+            }
+            sleep(self.interval).await;
+        }
     }
 
-    async fn report(&self, session: &Session, output: Output) -> Result<Report> {
-        let client = InspectClient::new(session.connect().await?);
+    async fn report(&self, channel: Channel, output: Output) -> Result<Report> {
+        let client = InspectClient::new(channel);
         let shows = |section| self.show.is_empty() || self.show.contains(&section);
         let is_complete = self.all || output.is_json();
         let limit = self

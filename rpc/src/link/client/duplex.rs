@@ -43,14 +43,17 @@ impl Duplex {
     }
 
     /// Resolves when a waiting call may be part of a deadlock.
-    pub(super) async fn stalled(&self, is_nested: bool, link: &impl Link) {
+    pub(super) async fn stalled(&self, is_nested: bool, link: &impl Link, ping: impl Fn()) {
         let queues = &self.grants[..=usize::from(is_nested)];
         let grants = || queues.iter().map(|it| it.load(Relaxed)).sum::<u64>();
         loop {
             let before = grants();
-            // An outage is no deadlock.
-            while_heard(link, STALL_TIMEOUT, pending::<()>()).await;
-            if grants() == before && !self.served.is_idle() {
+            // An outage is no deadlock. Only an acknowledgement rules out an outage in one direction.
+            while_heard(link, STALL_TIMEOUT / 2, pending::<()>()).await;
+            let acknowledged = link.acknowledged();
+            ping();
+            while_heard(link, STALL_TIMEOUT / 2, pending::<()>()).await;
+            if grants() == before && link.acknowledged() != acknowledged && !self.served.is_idle() {
                 return;
             }
         }

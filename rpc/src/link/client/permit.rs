@@ -10,7 +10,11 @@ use std::{
 use super::{duplex::STALL_TIMEOUT, state::State};
 use crate::{
     call::Method,
-    link::io::Link,
+    link::{
+        io::Link,
+        lane::Wake,
+        ping::{KEEP_ALIVE_ID, put_ping},
+    },
     method::Priority,
     platform::sleep,
     status::{Result, Status},
@@ -66,11 +70,21 @@ impl<'a, L: Link> Permit<'a, L> {
         let Some(duplex) = &state.duplex else {
             return Self::wait(state, is_small).await;
         };
+        let ping = || {
+            for lane in state
+                .outboxes()
+                .iter()
+                .filter(|it| it.takes_calls())
+                .take(1)
+            {
+                lane.put(Wake::Now, |out| put_ping(out, KEEP_ALIVE_ID));
+            }
+        };
         let permit = tokio::select! {
             biased;
             permit = Self::wait(state, is_small) => permit?,
             Ok(()) = duplex.nested.enter(), if is_nested => Self::new(state, Place::Nested),
-            () = duplex.stalled(is_nested, &state.link) => return Err(deadlock_status(state)),
+            () = duplex.stalled(is_nested, &state.link, ping) => return Err(deadlock_status(state)),
         };
         if permit.1 != Place::Reserved {
             duplex.grants[usize::from(permit.1 == Place::Nested)].fetch_add(1, Ordering::Relaxed);

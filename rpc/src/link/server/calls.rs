@@ -52,7 +52,7 @@ pub struct CallCount {
     accounts: Option<Arc<Accounts>>,
     /// Notified when the last call in the other direction has ended.
     pub(crate) on_own_calls_ended: Notify,
-    /// Receives the refused calls, for inspection.
+
     pub(crate) session: OnceLock<Session>,
 }
 
@@ -170,6 +170,7 @@ impl Calls {
         is_critical: impl FnOnce() -> bool,
     ) -> Result<Rank, Status> {
         let (peer, limit) = (&self.peer_calls, self.limits.max_calls as usize);
+        peer.session.get().map_or(Ok(()), Session::check_alive)?;
         let admitted = match &peer.accounts {
             Some(accounts) => accounts.admit(Account::has_room, is_critical),
             None if peer.calls.load(Ordering::Relaxed) < peer.limit => Ok(Rank::Normal),

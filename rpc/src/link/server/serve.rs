@@ -158,7 +158,7 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
             probe(&state);
         }
         if let Some(agent) = state.agent() {
-            agent.set_silence(silence.is_suspect().then(|| silence.max_length()));
+            agent.set_silence(silence.length().is_zero(), silence.is_suspect());
         }
     });
     let peer = state.link.peer();

@@ -6,7 +6,7 @@ use futures_util::future::OptionFuture;
 
 use super::state::{ChannelState, Route};
 use crate::{
-    call::{Kept, Method, Policy, Response},
+    call::{Kept, Method, Policy, Response, Wait},
     code::Code,
     dispatch::Dispatch,
     platform::Instant,
@@ -126,6 +126,10 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         let mut request = kept.copy();
         let state = self.state;
         self.attempts += 1;
+        if self.refused_at.is_some() {
+            // The back-off of a side must not outlast the wait for the restart.
+            request.wait = Wait::Above;
+        }
         if let Some((next, status)) = self.next.take() {
             let left = mem::replace(&mut self.route.first, next);
             state.counts[left.index()].moved();

@@ -171,7 +171,8 @@ impl<T> Connecting<T> {
     }
 
     /// Runs `hook` on each new connection before any other call uses it, for example to log in. The
-    /// hook must call through the channel that it receives. Several hooks run in order.
+    /// hook must call through the channel that it receives. Several hooks run in order. The server can
+    /// already call offered services, whose own calls to the server wait for the hook.
     ///
     /// If the hook fails, panics or exceeds [`PoolConfig::connect_timeout`], the connection is closed. Calls
     /// then fail with its message until the back-off has passed. They keep the codes `UNAUTHENTICATED`,

@@ -295,7 +295,9 @@ impl Settings {
             }
         };
         let mut offer = self.offers.first().cloned();
-        offer.iter_mut().for_each(|it| it.sizes = self.sizes);
+        offer
+            .iter_mut()
+            .for_each(|it| (it.sizes, it.has_login) = (self.sizes, self.login.is_some()));
         Ok(match dialler {
             Dialler::Iroh(connector) => {
                 let connector = self

@@ -326,6 +326,7 @@ pub(crate) struct Offer {
     pub(crate) server: IrohServer,
     /// Limits of the calls that the handlers make to their caller.
     pub(crate) sizes: SizeLimits,
+    pub(crate) has_login: bool,
     /// A pointer, so that the linker removes the server from clients that offer nothing.
     serve: fn(&Self, IrohLink, LivenessConfig) -> IrohConnection,
 }
@@ -335,12 +336,15 @@ impl Offer {
         Self {
             server,
             sizes: SizeLimits::new(),
+            has_login: false,
             serve: |offer, link, liveness| {
                 let peer = link.connection().remote_id();
-                offer
-                    .server
-                    .offered_to(&peer.into())
-                    .dialled(link, liveness, offer.sizes)
+                offer.server.offered_to(&peer.into()).dialled(
+                    link,
+                    liveness,
+                    offer.sizes,
+                    offer.has_login,
+                )
             },
         }
     }

@@ -12,11 +12,13 @@ use tokio::sync::watch;
 
 use super::{outgoing::Outgoing, quic::Quic};
 use crate::{
-    call::{Shutdown, Standing},
+    call::{Request, Shutdown, Standing},
+    dispatch::{Channel, Layer as _},
     link::{
         self, CallCount, CloseCode, Connection, Direction, Drain, Limits, LivenessConfig, Offering,
         Peaks, Services,
     },
+    middleware::{Next, from_fn},
     peers::Presence,
     platform::{Handle, spawn},
     server::Router,
@@ -41,8 +43,8 @@ impl Served {
         if let Some(activity) = presence.session.activity() {
             let link = link.clone();
             activity.set_meter(move || link.traffic());
-            self.calls.session.get_or_init(|| presence.session.clone());
         }
+        self.calls.session.get_or_init(|| presence.session.clone());
         (presence, router)
     }
 
@@ -104,6 +106,7 @@ impl Served {
         link: L,
         liveness: LivenessConfig,
         sizes: SizeLimits,
+        has_login: bool,
     ) -> Connection<L> {
         let (presence, router) = self.open(&link);
         let (stop, drain) = watch::channel(None);
@@ -122,9 +125,20 @@ impl Served {
             .lifecycle()
             .destination
             .join(&to_server.lifecycle().destination);
-        let to_server = self.router.reverse(
-            Outgoing::channel(to_server, presence.session.activity().cloned()).limits(sizes),
-        );
+        let mut channel =
+            Outgoing::channel(to_server.clone(), presence.session.activity().cloned());
+        if has_login {
+            // The server may call at once, and the calls of its handler must not overtake the login.
+            let after_login = from_fn(move |request: Request, next: Next| {
+                let to = to_server.clone();
+                async move {
+                    to.lifecycle().adopted().await;
+                    next.run(request).await
+                }
+            });
+            channel = Channel::new(after_login.layer(channel));
+        }
+        let to_server = self.router.reverse(channel.limits(sizes));
         presence.begin()(Some(Box::new(|| to_server)));
         spawn(self.run(
             reverse,

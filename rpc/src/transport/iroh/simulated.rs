@@ -71,10 +71,12 @@ impl SimulatedConnector {
             let Some(offer) = &self.offer else {
                 return Ok(Connection::new(link, self.liveness));
             };
-            offer
-                .server
-                .offered_to(&link.peer())
-                .dialled(link, self.liveness, offer.sizes)
+            offer.server.offered_to(&link.peer()).dialled(
+                link,
+                self.liveness,
+                offer.sizes,
+                offer.has_login,
+            )
         };
         connection.hello().await.map(|()| connection)
     }

@@ -85,7 +85,17 @@ impl ConnectionContext {
                 ..meter()
             });
         }
-        let refusal = Box::pin(presence.admit(router.admit.as_ref())).await.err();
+        let refusal = Box::pin(presence.admit(router.admit.as_ref()))
+            .await
+            .err()
+            .map(|mut status| {
+                // A pool passes a refusal with metadata to its caller, instead of sending the call again.
+                status
+                    .metadata_mut()
+                    .append("blixard-connection-refused", "1")
+                    .expect("the entry is valid");
+                status
+            });
         presence.begin()(None);
         let connection = Self::with(shared, Arc::new(router), &presence, accounts, socket);
         (

@@ -54,15 +54,16 @@ impl InFlight {
         path: &str,
     ) -> (Arc<Self>, Option<Status>) {
         connection.calls.fetch_add(1, Relaxed);
+        let ended = connection.session.check_alive().err();
         let (place, refusal) = match connection.accounts.admit(
             |it| it.take(1).is_ok(),
             || may_use_reserve(connection, path),
         ) {
-            admitted if connection.refusal.is_some() => {
+            admitted if ended.is_some() => {
                 admitted
                     .into_iter()
                     .for_each(|place| connection.accounts.of(place).give_back(1));
-                (None, connection.refusal.clone())
+                (None, connection.refusal.clone().or(ended))
             }
             // Another connection of the client has taken its last place at the same time.
             Ok(place) if connection.accounts.in_flight() > connection.accounts.max_calls => {
