@@ -318,8 +318,8 @@ impl Node {
         let callers = carried.clone();
         let router = router
             .add(ControlServer::new(control.clone()))
-// The gate requires an administrator, as for each method without a rule.
-.inspect(|_: &Caller<'_>| Ok(()))
+            // The gate requires an administrator, as for each method without a rule.
+            .inspect(|_: &Caller<'_>| Ok(()))
             .layer(from_fn(move |request: Request, next: Next| {
                 callers.note_caller(&request);
                 let checked = own_folder.check(&request);

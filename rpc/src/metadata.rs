@@ -290,6 +290,10 @@ fn check_key(key: &str) -> Result<(), InvalidMetadata> {
 /// Key that marks the health checks of a group.
 pub(crate) const HEALTH_PROBE: &str = "blixard-health-probe";
 
+/// Marks a status over gRPC as the refusal of the whole connection.
+#[cfg(feature = "grpc")]
+pub(crate) const CONNECTION_REFUSED: &str = "blixard-connection-refused";
+
 fn check_not_grpc(key: &str) -> Result<(), InvalidMetadata> {
     if key.starts_with("grpc-") {
         return Err(InvalidMetadata::KeyReserved(key.to_owned()));

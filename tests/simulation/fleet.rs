@@ -280,6 +280,48 @@ fn a_failed_admission_affects_only_its_connection() {
 }
 
 #[test]
+fn a_group_avoids_a_member_that_refuses_it() {
+    for code in [Code::Unavailable, Code::PermissionDenied] {
+        simulate(1, async |sim| {
+            let (_hub, targets) = start(
+                &sim,
+                serve(desk()).admit(async move |_| Err(Status::new(code, "no"))),
+            )
+            .await;
+            let other = sim.host("other").run(serve(desk()).spawn()).await?;
+            for target in targets {
+                let client = DeskClient::connect(format!("{target},{}", other.ticket())).await?;
+                for _ in 0..500 {
+                    client.wait(0).await?;
+                    sleep(SECOND / 50).await;
+                }
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_server_logs_in_at_itself() {
+    simulate(1, async |sim| {
+        let (hub, [ticket, _]) = start(&sim, serve(desk())).await;
+        fails(
+            hub.connect(&ticket).on_connect(|_| pending()).await,
+            Code::Unavailable,
+            "connect_timeout",
+        );
+        let channel = hub
+            .connect(ticket)
+            .on_connect(|to| log_in(to, "right"))
+            .await?;
+        DeskClient::new(channel)
+            .private(&Context::background())
+            .await
+            .map(drop)
+    });
+}
+
+#[test]
 fn a_key_is_listed_when_it_enrols_and_stays_out_when_it_is_revoked() {
     for enrols in [true, false] {
         simulate(1, async |sim| {

@@ -367,7 +367,8 @@ impl Scenario {
         sleep(2 * SECOND).await;
         self.subscriptions.iter().for_each(|it| it.1.abort());
         if ledger.is_inspected {
-            sleep(20 * SECOND).await;
+            // The calls of a crashed client last until the limit of silence.
+            sleep(60 * SECOND).await;
             self.inspect(&self.servers[ledger.below(ledger.servers)])
                 .await;
         }

@@ -43,6 +43,7 @@ class FakeServer:
         self.hello = b"\x08\x01\x18\x40"
         self.answers_pings = True
         self.handler = None
+        self.refusal = None
         self.requests = []
         self._tasks = []
 
@@ -81,6 +82,8 @@ class FakeServer:
 
     async def _serve(self, incoming):
         connection = keep(await keep(await incoming.accept()).connect())
+        if self.refusal:
+            connection.close(*self.refusal)
         self._spawn(self._keep_alive, connection)
         while stream := keep(await connection.accept_bi()):
             self._spawn(self._read, connection, keep(stream.send()), keep(stream.recv()))

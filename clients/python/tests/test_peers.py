@@ -171,3 +171,9 @@ def test_draining_keeps_calls_in_flight_and_moves_waiting_ones(fake, unary, in_b
     in_background(fake.requests[0].reply(OK))
     assert first.result() == b"ok"
     eventually(fake.requests[0].connection.close_reason)
+
+
+def test_a_refused_connection_has_the_code_and_the_reason_of_the_server(fake, unary):
+    fake.refusal = (256 + 7, b"stolen")
+    with fails("PERMISSION_DENIED", "stolen"):
+        unary(b"")

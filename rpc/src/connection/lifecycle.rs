@@ -52,6 +52,10 @@ impl Lifecycle {
         self.is_ready.load(Ordering::Acquire)
     }
 
+    pub(crate) fn is_dialling(&self) -> bool {
+        matches!(*lock(&self.phase), Phase::Dialling)
+    }
+
     /// Returns the reason why the connection takes no new calls.
     #[inline]
     pub(crate) fn refusal(&self) -> Option<Status> {

@@ -1,6 +1,6 @@
 //! Answers the calls of [`Inspect`] from the list of connected peers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use super::api::{
     Call, Calls, Connection, Connections, Incident, Inspect, InspectServer, InspectService, Limit,
@@ -12,7 +12,7 @@ use crate::{
     dispatch::Layer as _,
     middleware::{Authorize, Authorizer},
     peers::{Activity, ConnectedPeers, Incidents, Running, Session, shortened},
-    platform::{Instant, lock},
+    platform::Instant,
     server::Router,
     status::{Result, Status},
 };
@@ -20,6 +20,9 @@ use crate::{
 impl Router {
     /// Adds the service for `blixard inspect`, which only callers that `rule` permits may call. The
     /// layers of the router apply too. A second call replaces the rule.
+    ///
+    /// It shows the connections on which this router is served, but not those of the program's other
+    /// channels, and no calls in memory.
     ///
     /// ```
     /// use blixard_rpc::{Peer, Router, middleware::Allow};
@@ -29,34 +32,35 @@ impl Router {
     /// ```
     #[must_use]
     pub fn inspect(mut self, rule: impl Authorizer) -> Self {
-        let answers = Answers {
-            peers: Arc::clone(self.inspected.insert(Arc::default())),
-            since: Instant::now(),
+        let rule = Authorize::new(rule);
+        let add = move |mut router: Self| {
+            let (peers, service) = (
+                router.peers.get_or_insert_default().clone(),
+                InspectService::descriptor(),
+            );
+            peers.inspect();
+            let server = InspectServer::new(Answers {
+                peers,
+                since: Instant::now(),
+            });
+            router
+                .without(service)
+                .add_dispatch(service, rule.layer(server))
         };
-        let (peers, service) = (
-            self.peers.clone().unwrap_or_default(),
-            InspectService::descriptor(),
-        );
-        self.peers(&peers).without(service).add_dispatch(
-            service,
-            Authorize::new(rule).layer(InspectServer::new(answers)),
-        )
+        self.add_inspection = Some(Arc::new(add.clone()));
+        add(self)
     }
 }
 
 struct Answers {
-    peers: Arc<Mutex<ConnectedPeers>>,
+    peers: ConnectedPeers,
     since: Instant,
 }
 
 impl Answers {
-    fn peers(&self) -> ConnectedPeers {
-        lock(&self.peers).clone()
-    }
-
     /// Returns the connections with the peer and the transport of `query`, and whether they are listed.
     fn sessions(&self, query: &Query) -> impl Iterator<Item = (Session, Arc<Activity>, bool)> {
-        self.peers()
+        self.peers
             .connections()
             .into_iter()
             .filter_map(|(session, is_listed)| {
@@ -116,7 +120,7 @@ impl Inspect for Answers {
     }
 
     async fn overview(&self, query: Query) -> Result<Overview> {
-        let journal = self.peers().journal().unwrap_or_default();
+        let journal = self.peers.journal().unwrap_or_default();
         let latest = |all: &Incidents| {
             let all = all
                 .latest()

@@ -100,7 +100,12 @@ impl Presence {
 
 impl Drop for Presence {
     fn drop(&mut self) {
-        self.session.close("the connection was closed");
+        let drained = self.session.lifecycle().refusal();
+        self.session.close(
+            drained
+                .as_ref()
+                .map_or("the connection was closed", |it| it.message()),
+        );
     }
 }
 

@@ -137,6 +137,9 @@ impl ConnectedPeers {
     /// and this reason. An address includes all its ports.
     ///
     /// Revocations are not stored. After a restart, repeat them before the list is served.
+    ///
+    /// The server must own a connection to close it. In memory, and inside a server of tonic or axum, only
+    /// further calls are refused. Channels with which the program has dialled the peer stay open.
     pub fn revoke(&self, peer: impl Into<Peer>, reason: &str) -> usize {
         let (peer, reason) = (identity(&peer.into()), Status::permission_denied(reason));
         // A new connection finds this entry, or is already among the open ones.
@@ -275,7 +278,10 @@ impl ConnectedPeers {
                     .iter()
                     .rposition(Session::is_callable)
                     .unwrap_or(at);
-                sessions[..newest].iter().for_each(Session::supersede);
+                sessions[..newest]
+                    .iter()
+                    .filter(|it| it.is_callable())
+                    .for_each(Session::supersede);
             }
             let (key, lifecycle) = (state.destination(session.peer()), session.lifecycle());
             lifecycle.destination.join(&key);

@@ -15,7 +15,7 @@ use crate::{
     call::{Codec, Context, Peer, Request, Response},
     connection::ChannelState,
     connection::Destination,
-    connection::{Lifecycle, NetworkPath, Phase},
+    connection::{Lifecycle, Phase},
     dispatch::{BoxFuture, Channel, Dispatch},
     method::ServiceDescriptor,
     platform::Instant,
@@ -259,9 +259,7 @@ impl Session {
             return Ok(Channel::clone(&offer));
         }
         let why = match self.peer() {
-            _ if self.lifecycle().state(NetworkPath::Other) == ChannelState::Connecting => {
-                "it is not admitted yet; call it from a handler"
-            }
+            _ if self.lifecycle().is_dialling() => "it is not admitted yet; call it from a handler",
             Peer::Key(_) => {
                 "it offers no services; it must connect with `connect(..).offer(..)`, which \
                  earlier releases do not have"

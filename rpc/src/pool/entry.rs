@@ -358,6 +358,7 @@ impl<C: Connect> Entry<C> {
             | Code::InvalidArgument
             | Code::ResourceExhausted
             | Code::FailedPrecondition) => code,
+            code if Refused::is_source_of(reason) => code,
             _ => Code::Unavailable,
         };
         let (peer, mut why) = (format!("{:?}", self.peer), reason.message().to_owned());
@@ -536,7 +537,7 @@ async fn log_in<C: Connect>(
     let done = done.unwrap_or_else(|_| {
         Err(Status::unavailable(format!(
             "it took more than {limit:?} (`PoolConfig::connect_timeout`); it must call through the \
-             channel that it receives"
+             channel that it receives, and must not wait for a handler that calls the server"
         )))
     });
     done.map_err(|why| {

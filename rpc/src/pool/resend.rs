@@ -15,7 +15,7 @@ use crate::{
     backoff::Backoff,
     call::{Batch, Body, BodyStream, Deliveries, Delivery, Kept, Policy, Request, Response},
     code::Code,
-    dispatch::{Connect, Dispatch},
+    dispatch::{Connect, Dispatch, Refused},
     metadata::Metadata,
     status::{Result, Status},
 };
@@ -135,6 +135,12 @@ impl<C: Connect> Policy for Attempts<'_, C> {
 
     async fn failed(&mut self, status: &Status) -> Option<Duration> {
         let (mut lease, throttle) = (self.lease.take()?, &self.target.throttle);
+        // Another member may take the call. Otherwise the back-off answers with the same reason.
+        if Refused::is_source_of(status) {
+            self.refusals += 1;
+            return (lease.is_over(Duration::ZERO).await && self.refusals <= MAX_REFUSALS)
+                .then_some(Duration::ZERO);
+        }
         // All other codes are answers of the server.
         if status.code() != Code::Unavailable {
             lease.answered();

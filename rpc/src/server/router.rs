@@ -1,11 +1,6 @@
 //! [`Router`]: combines several services into one [`Dispatch`].
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    future::ready,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use super::{
     checked::Checked,
@@ -21,7 +16,6 @@ use crate::{
     metadata::HEALTH_PROBE,
     method::{MethodDescriptor, ServiceDescriptor},
     peers::{Activity, ConnectedPeers, Roles, ServerId, Session},
-    platform::lock,
     status::Result,
     text::warn,
 };
@@ -45,8 +39,8 @@ pub struct Router {
     pub(crate) identity: Option<ServerId>,
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) admit: Option<Hook<Session>>,
-    /// The list that the service of [`inspect`](Self::inspect) reads.
-    pub(crate) inspected: Option<Arc<Mutex<ConnectedPeers>>>,
+    /// Adds the service of [`inspect`](Self::inspect) for the current list of peers.
+    pub(crate) add_inspection: Option<Arc<dyn Fn(Self) -> Self + Send + Sync>>,
     /// Set in the router of an inspected connection.
     activity: Option<Arc<Activity>>,
 }
@@ -164,11 +158,10 @@ impl Router {
     #[must_use]
     pub fn peers(mut self, peers: &ConnectedPeers) -> Self {
         self.peers = Some(peers.clone());
-        if let Some(inspected) = &self.inspected {
-            peers.inspect();
-            lock(inspected).clone_from(peers);
+        match self.add_inspection.clone() {
+            Some(add) => add(self),
+            None => self,
         }
-        self
     }
 
     /// Creates the session of a new connection, and the router that passes it to the handlers.

@@ -157,8 +157,14 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
         if silence.needs_probe() {
             probe(&state);
         }
-        if let Some(agent) = state.agent() {
-            agent.set_silence(silence.length().is_zero(), silence.is_suspect());
+        if let Some(session) = state
+            .calls
+            .peer_calls
+            .session
+            .get()
+            .filter(|it| !it.lifecycle().is_dialling())
+        {
+            session.set_silence(silence.length().is_zero(), silence.is_suspect());
         }
     });
     let peer = state.link.peer();
@@ -207,7 +213,7 @@ async fn answers<L: Link, D: Dispatch>(state: &State<L, D>, time: Duration) -> b
     state.link.packets().received != received
 }
 
-/// Time in which a client must answer to keep its place. It is longer than the interval of
+/// Time in which a client must answer to keep its place. It is longer than the default interval of
 /// keep-alives, and shorter than the time for which the new connection waits.
 const DISPLACE_AFTER: Duration = Duration::from_millis(1250);
 

@@ -96,14 +96,6 @@ impl<L: Link, D: Dispatch> State<L, D> {
         lock(&self.direction)
     }
 
-    /// Returns the session of a client that takes calls.
-    pub(super) fn agent(&self) -> Option<Session> {
-        match &*self.direction() {
-            Direction::Both(session, _) => Some(session.clone()),
-            _ => None,
-        }
-    }
-
     /// Returns whether this side has calls in flight to the client.
     fn is_calling(&self) -> bool {
         matches!(&*self.direction(), Direction::Both(_, is_busy) if is_busy())

@@ -172,7 +172,8 @@ impl<T> Connecting<T> {
 
     /// Runs `hook` on each new connection before any other call uses it, for example to log in. The
     /// hook must call through the channel that it receives. Several hooks run in order. The server can
-    /// already call offered services, whose own calls to the server wait for the hook.
+    /// already call offered services, whose own calls to the server wait for the hook. The login must
+    /// therefore not depend on such a call.
     ///
     /// If the hook fails, panics or exceeds [`PoolConfig::connect_timeout`], the connection is closed. Calls
     /// then fail with its message until the back-off has passed. They keep the codes `UNAUTHENTICATED`,
@@ -302,6 +303,17 @@ impl Settings {
     fn connect(self) -> BoxFuture<'static, Result<Channel>> {
         Box::pin(async move {
             match &self.targets[..] {
+                // Only the pool of a group can run the login of a server at itself.
+                #[cfg(feature = "iroh")]
+                [_] if self.login.is_some() && self.own_targets().next().is_some() => {
+                    Ok(Group::open(Self {
+                        targets: self.own_targets().cloned().collect(),
+                        other: None,
+                        ..self
+                    })
+                    .await?
+                    .channel())
+                }
                 [target] => Ok(self.channel(target).await?.limits(self.sizes)),
                 _ => Ok(Group::open(self).await?.channel()),
             }
@@ -338,9 +350,6 @@ impl Settings {
             #[cfg(feature = "iroh")]
             Address::Iroh(peer) => {
                 if let Some(memory) = self.in_memory(&peer) {
-                    if let Some(login) = self.login() {
-                        login.run(memory.clone()).await?;
-                    }
                     return Ok((memory, Box::pin(async { Ok(()) })));
                 }
                 let connector = self.iroh_connector(&[&peer]).await?;

@@ -238,6 +238,19 @@ impl Settings {
         (server.key == peer.id()).then(|| (server.connect_to_self)(server, offer))
     }
 
+    /// Returns the targets that name the server that makes the calls.
+    pub(super) fn own_targets(&self) -> impl Iterator<Item = &String> {
+        let all = self
+            .targets
+            .iter()
+            .chain(self.other.iter().map(|it| &it.target));
+        all.filter(|it| {
+            it.parse().is_ok_and(|peer: IrohPeer| {
+                self.server.as_ref().is_some_and(|it| it.key == peer.id())
+            })
+        })
+    }
+
     /// Returns the server whose pool this channel shares. That requires the default settings.
     pub(super) fn server_with_pool(&self) -> Option<&LocalServer> {
         let is_default = self.other.is_none()

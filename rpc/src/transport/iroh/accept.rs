@@ -21,7 +21,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    config::{ALPN, FAR_ALPN, KEEP_ALIVE},
+    config::{ALPN, FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN},
     congestion::Distance,
     duplex::Served,
     link::IrohLink,
@@ -37,7 +37,9 @@ use crate::{
         Permit, Quota, Quotas,
     },
     call::{GRACE, Peer, Shutdown, Standing},
+    connection::Phase,
     link::{self, CallCount, CloseCode, Limits, Peaks, Services},
+    peers::Presence,
     platform::{Instant, JoinSet, after, sleep, sleep_until, spawn, timeout},
     server::Router,
     status::OneLine,
@@ -477,7 +479,19 @@ impl IrohServer {
         else {
             return;
         };
-        if let Err(error) = self.0.others[at].1.accept(other).await {
+        // The session is never listed. It lets a revocation find the connection.
+        let presence = Presence::new(key.clone(), "iroh", None, self.0.router.peers.as_ref());
+        presence.session.lifecycle().enter(Phase::Ready);
+        if let Some(activity) = presence.session.activity() {
+            let link = connection.clone();
+            activity.set_meter(move || link.traffic());
+        }
+        let served = tokio::select! {
+            biased;
+            why = presence.session.closed() => return connection.close_with(0, why.message()),
+            served = self.0.others[at].1.accept(other) => served,
+        };
+        if let Err(error) = served {
             tracing::debug!(peer = %key, error = %OneLine(&error), "a connection of another protocol ended");
         }
     }
@@ -658,9 +672,23 @@ async fn accept_loop(
         }
         let now = Instant::now();
         if server.is_draining() {
-            turns.take_all().for_each(Incoming::refuse);
+            // An agent would take a refusal for overload. It repeats its packet until the successor answers.
+            turns.take_all().for_each(|it| {
+                if offers(&it, PATIENT_ALPN) {
+                    it.ignore()
+                } else {
+                    it.refuse()
+                }
+            });
         }
-        turns.expire(now).for_each(Incoming::ignore);
+        // The repeated packets of thousands of agents would overflow the socket. Other clients would fail.
+        turns.expire(now).for_each(|it| {
+            if offers(&it, PATIENT_ALPN) {
+                it.refuse()
+            } else {
+                it.ignore()
+            }
+        });
         while handshakes.len() < server.0.config.max_handshakes.max(1)
             && let Some((turn, incoming)) = turns.next(now)
         {
@@ -669,16 +697,16 @@ async fn accept_loop(
     }
 }
 
-fn is_far(incoming: &Incoming) -> bool {
+fn offers(incoming: &Incoming, wanted: &[u8]) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
     let mut alpns = alpns.into_iter().flatten().map_while(Result::ok);
-    alpns.any(|alpn| alpn == FAR_ALPN)
+    alpns.any(|alpn| alpn == wanted)
 }
 
 async fn handshake(server: IrohServer, incoming: Incoming, far: Option<Arc<ServerConfig>>) {
     let from = incoming.remote_addr();
     let connected = async {
-        let mut accepting = match far.filter(|_| is_far(&incoming)) {
+        let mut accepting = match far.filter(|_| offers(&incoming, FAR_ALPN)) {
             Some(far) => incoming.accept_with(far)?,
             None => incoming.accept()?,
         };

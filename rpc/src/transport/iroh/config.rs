@@ -48,6 +48,9 @@ pub const FAR_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// Further ALPN with which a client asks for the settings of a far connection. No server selects it.
 pub const FAR_ALPN: &[u8] = b"blixard-rpc/far";
 
+/// Further ALPN of an agent that comes back later if its handshake is refused. No server selects it.
+pub(super) const PATIENT_ALPN: &[u8] = b"blixard-rpc/patient";
+
 /// Number of bytes that a peer may send on a connection ahead of the readers: the windows of 64 streams that are not read at all.
 pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 

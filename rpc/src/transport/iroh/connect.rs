@@ -10,10 +10,10 @@ use iroh::{
 
 use super::{
     accept::IrohServer,
-    config::{ALPN, FAR_ALPN, KEEP_ALIVE},
+    config::{FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN},
     congestion::Distance,
-    error::{explain_dial, is_violation},
-    handle::EndpointHandle,
+    error::{explain_dial, is_refusal, is_violation},
+    handle::{Dial, EndpointHandle},
     link::IrohLink,
     network::NetworkConfig,
     peer::IrohPeer,
@@ -175,24 +175,27 @@ impl IrohConnector {
         address: &EndpointAddr,
         is_direct: bool,
     ) -> Result<IrohLink, ConnectError> {
-        let endpoint = self.endpoint.current();
         let link = |connection, distance| {
             IrohLink::dialled(
                 connection,
                 self.endpoint.clone(),
                 is_direct,
-                (distance, self.options(distance)),
+                self.settings(distance),
             )
             .kept_alive(self.liveness.keep_alive())
         };
         if let Some((connection, distance)) = self.endpoint.take_successor(address.id) {
             return Ok(link(connection, distance));
         }
-        let dial = async |distance| {
-            Ok(endpoint
-                .connect_with_opts(address.clone(), ALPN, self.options(distance))
-                .await?
-                .await?)
+        let dial = async |distance| loop {
+            match self
+                .endpoint
+                .dial(address.clone(), &self.settings(distance))
+                .await
+            {
+                Err(error) if self.offer.is_some() && is_refusal(&error) => {}
+                result => break result,
+            }
         };
         let is_private = |it: &SocketAddr| is_local(it.ip()) || is_own(*it);
         let adapts = self.network.is_some();
@@ -212,14 +215,19 @@ impl IrohConnector {
         Ok(link(dial(Distance::Far).await?, Distance::Far))
     }
 
-    fn options(&self, distance: Distance) -> ConnectOptions {
+    fn settings(&self, distance: Distance) -> Dial {
         let (is_far, keep_alive) = (
             matches!(distance, Distance::Far),
             self.liveness.keep_alive(),
         );
+        let is_patient = self.offer.is_some();
+        let alpns = [
+            is_far.then_some(FAR_ALPN),
+            is_patient.then_some(PATIENT_ALPN),
+        ];
         let options = ConnectOptions::new()
-            .with_additional_alpns(Vec::from_iter(is_far.then(|| FAR_ALPN.to_vec())));
-        match self
+            .with_additional_alpns(alpns.into_iter().flatten().map(Vec::from).collect());
+        let options = match self
             .network
             .as_ref()
             .filter(|_| is_far || keep_alive > KEEP_ALIVE)
@@ -228,6 +236,11 @@ impl IrohConnector {
                 network.transport(distance, KEEP_ALIVE.max(keep_alive - KEEP_ALIVE_LEAD)),
             ),
             None => options,
+        };
+        Dial {
+            distance,
+            options,
+            is_patient,
         }
     }
 
@@ -266,6 +279,9 @@ impl IrohConnector {
             }
         }
         sleep(time.saturating_sub(began.elapsed())).await;
+        if self.endpoint.is_deferred_by(peer.id) {
+            return "it is busy with other new connections, and has deferred this one".to_owned();
+        }
         if problems.is_empty() {
             return no_answer(limit);
         }

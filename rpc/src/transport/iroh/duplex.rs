@@ -56,13 +56,13 @@ impl Served {
     ) -> Option<(Presence, Router)> {
         let (presence, router) = self.open(link);
         tokio::select! {
-                   biased;
-                   verdict = presence.admit(self.router.admit.as_ref()) => match verdict {
-                       Ok(()) => return Some((presence, router)),
-                       Err(why) => link.close_with(link::REFUSED_CODE + why.code().number(), why.message()),
-                   },
-                   () = shutdown.begun() => link.close(CloseCode::Drained, "the server is shutting down"),
-                   _ = link.closed() => {}
+            biased;
+            verdict = presence.admit(self.router.admit.as_ref()) => match verdict {
+                Ok(()) => return Some((presence, router)),
+                Err(why) => link.close_with(link::REFUSED_CODE + why.code().number(), why.message()),
+            },
+            () = shutdown.begun() => link.close(CloseCode::Drained, "the server is shutting down"),
+            _ = link.closed() => {}
         }
         presence.session.close(&link.end_reason());
         None

@@ -1,16 +1,20 @@
 //! [`EndpointHandle`]: keeps an endpoint open for its connectors and connections.
 
 use std::{
+    collections::HashMap,
     mem,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use iroh::{Endpoint, EndpointId, endpoint::Connection};
+use iroh::{
+    Endpoint, EndpointAddr, EndpointId,
+    endpoint::{ConnectError, ConnectOptions, Connection},
+};
 use tokio::sync::mpsc;
 
-use super::congestion::Distance;
-use crate::platform::{lock, sleep, spawn};
+use super::{config::ALPN, congestion::Distance, error::is_refusal};
+use crate::platform::{Instant, lock, random_u64, sleep, sleep_until, spawn};
 
 /// Handle of an endpoint that belongs either to the user or to this crate.
 #[derive(Clone, Debug)]
@@ -20,10 +24,21 @@ pub(crate) struct EndpointHandle {
     in_use: Option<mpsc::Sender<()>>,
 }
 
+/// The settings of a handshake.
+#[derive(Clone, Debug)]
+pub(super) struct Dial {
+    pub(super) distance: Distance,
+    pub(super) options: ConnectOptions,
+    /// Whether a busy server may defer the handshake.
+    pub(super) is_patient: bool,
+}
+
 #[derive(Debug)]
 struct Shared {
     endpoint: Mutex<Endpoint>,
     successors: Mutex<Vec<(Connection, Distance)>>,
+    /// The hubs that have deferred this agent, how often, and until when.
+    deferrals: Mutex<HashMap<EndpointId, (u32, Instant)>>,
 }
 
 impl EndpointHandle {
@@ -33,6 +48,7 @@ impl EndpointHandle {
             shared: Arc::new(Shared {
                 endpoint: endpoint.into(),
                 successors: Mutex::default(),
+                deferrals: Mutex::default(),
             }),
             in_use: None,
         }
@@ -77,6 +93,40 @@ impl EndpointHandle {
         self.in_use.as_ref().is_some_and(mpsc::Sender::is_closed)
     }
 
+    /// Makes one handshake, once the server's last deferral has passed.
+    pub(super) async fn dial(
+        &self,
+        to: EndpointAddr,
+        dial: &Dial,
+    ) -> Result<Connection, ConnectError> {
+        let (peer, deferrals) = (to.id, &self.shared.deferrals);
+        let deferral = lock(deferrals)
+            .get(&peer)
+            .copied()
+            .filter(|_| dial.is_patient);
+        if let Some((_, until)) = deferral {
+            sleep_until(until).await;
+        }
+        let connecting = self
+            .current()
+            .connect_with_opts(to, ALPN, dial.options.clone())
+            .await?;
+        let result = connecting.await.map_err(ConnectError::from);
+        if dial.is_patient && result.as_ref().is_err_and(is_refusal) {
+            let count = deferral.map_or(1, |it| it.0.saturating_add(1));
+            lock(deferrals).insert(peer, (count, Instant::now() + deferral_time(count)));
+        } else {
+            lock(deferrals).remove(&peer);
+        }
+        result
+    }
+
+    pub(super) fn is_deferred_by(&self, peer: EndpointId) -> bool {
+        lock(&self.shared.deferrals)
+            .get(&peer)
+            .is_some_and(|it| it.1 > Instant::now())
+    }
+
     /// Keeps the connection that has proved the restart of a server for the next attempt to connect.
     /// A hub would otherwise have two handshakes with each of its agents.
     pub(super) fn keep_successor(&self, connection: Connection, distance: Distance) {
@@ -109,3 +159,9 @@ impl Drop for LastHandle {
 }
 
 const SUCCESSOR_TIME: Duration = Duration::from_secs(2);
+
+/// Returns a random pause. Unlike a back-off, it can be very short, so that the hub is never idle.
+fn deferral_time(count: u32) -> Duration {
+    let longest_ms = if count == 1 { 5000 } else { 20_000 };
+    Duration::from_millis(random_u64() % longest_ms)
+}

@@ -14,20 +14,19 @@ use futures_util::StreamExt as _;
 use iroh::{
     TransportAddr,
     endpoint::{
-        ConnectOptions, Connection, ConnectionError, PathId, ReadError, RecvStream, SendStream,
-        VarInt, WriteError,
+        Connection, ConnectionError, PathId, ReadError, RecvStream, SendStream, VarInt, WriteError,
     },
 };
 use tokio::sync::Semaphore;
 
 use super::{
     config::{
-        ALPN, CONNECTION_WINDOW_BYTES, FAR_STREAM_WINDOW_BYTES, IDLE_TIMEOUT, KEEP_ALIVE,
-        LANE_STREAMS, ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
+        CONNECTION_WINDOW_BYTES, FAR_STREAM_WINDOW_BYTES, IDLE_TIMEOUT, KEEP_ALIVE, LANE_STREAMS,
+        ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
     },
     congestion::Distance,
     error::is_answer,
-    handle::EndpointHandle,
+    handle::{Dial, EndpointHandle},
     port,
     quic::{Quic, explain_end},
 };
@@ -78,7 +77,7 @@ struct Shared {
     /// Reason with which this side has closed the connection.
     closed_for: OnceLock<String>,
     /// Settings with which this side has dialled.
-    dialled: Option<(Distance, ConnectOptions)>,
+    dialled: Option<Dial>,
 }
 
 impl Default for Shared {
@@ -96,7 +95,7 @@ impl IrohLink {
         connection: Connection,
         endpoint: EndpointHandle,
         is_direct: bool,
-        (distance, options): (Distance, ConnectOptions),
+        dial: Dial,
     ) -> Self {
         set_windows(&connection);
         allow_streams(&connection, None);
@@ -116,7 +115,7 @@ impl IrohLink {
             connection,
             endpoint: Some(endpoint),
             max_silence: Some(IDLE_TIMEOUT),
-            stream_window_bytes: match distance {
+            stream_window_bytes: match dial.distance {
                 Distance::Near => STREAM_WINDOW_BYTES,
                 Distance::Far => FAR_STREAM_WINDOW_BYTES,
             },
@@ -124,7 +123,7 @@ impl IrohLink {
             is_reversed: false,
             keep_alive: KEEP_ALIVE,
             shared: Arc::new(Shared {
-                dialled: Some((distance, options)),
+                dialled: Some(dial),
                 ..Shared::default()
             }),
         }
@@ -359,6 +358,13 @@ impl Link for IrohLink {
         let Some((address, _)) = Self::direct_path(&self.connection) else {
             return false;
         };
+        if self
+            .endpoint
+            .as_ref()
+            .is_some_and(|it| it.is_deferred_by(self.connection.remote_id()))
+        {
+            return false;
+        }
         let has_relay = self.connection.paths().iter().any(|path| path.is_relay());
         // A client on the internet is usually behind NAT.
         let may_ask = match self.endpoint {
@@ -376,20 +382,13 @@ impl Link for IrohLink {
     /// iroh derives no key for stateless resets from the identity, so a restarted server ignores the
     /// packets of old connections.
     async fn restarted(&self) {
-        let (Some(handle), Some((distance, options))) = (&self.endpoint, &self.shared.dialled)
-        else {
+        let (Some(handle), Some(dial)) = (&self.endpoint, &self.shared.dialled) else {
             return pending().await;
         };
         let began = Instant::now();
         loop {
-            let endpoint = handle.current();
-            let new = async {
-                Ok(endpoint
-                    .connect_with_opts(self.connection.remote_id(), ALPN, options.clone())
-                    .await?
-                    .await?)
-            }
-            .await;
+            let peer = self.connection.remote_id();
+            let new = handle.dial(peer.into(), dial).await;
             let round_trip = match &new {
                 Ok(new) => Some(new.rtt(PathId::ZERO).unwrap_or_default()),
                 Err(error) => is_answer(error).then_some(Duration::ZERO),
@@ -404,9 +403,13 @@ impl Link for IrohLink {
                 Duration::MAX
             });
             sleep(self.keep_alive * 3 / 2 + round_trip.unwrap_or_default() * 4 + back_off).await;
+            if dial.is_patient && new.is_err() {
+                // A hub that defers handshakes may also be losing packets.
+                sleep(IDLE_TIMEOUT).await;
+            }
             if round_trip.is_some() && self.packets().received == received {
                 new.into_iter()
-                    .for_each(|it| handle.keep_successor(it, *distance));
+                    .for_each(|it| handle.keep_successor(it, dial.distance));
                 return;
             }
         }

@@ -37,12 +37,13 @@ impl<T> Turns<T> {
         self.running.retain(|it| it.1 != turn);
     }
 
-    /// Ends the turns of slow handshakes, and returns the packets that have waited too long.
+    /// Ends the turns of slow handshakes, and returns the packets that have waited too long or are too many.
     pub(super) fn expire(&mut self, now: Instant) -> impl Iterator<Item = T> {
         self.running
             .drain(..self.running.partition_point(|it| it.0 <= now));
+        let excess = self.waiting.len().saturating_sub(MAX_WAITING);
         self.waiting
-            .drain(..self.waiting.partition_point(|it| it.0 <= now))
+            .drain(..self.waiting.partition_point(|it| it.0 <= now).max(excess))
             .map(|it| it.1)
     }
 
@@ -72,6 +73,7 @@ impl<T> Default for Turns<T> {
 }
 
 const MAX_TURNS: usize = 64;
+const MAX_WAITING: usize = 512;
 
 /// Time after which a handshake continues without its turn. Far and silent clients cost no processor
 /// time, and must not hold up others.
@@ -87,15 +89,15 @@ mod tests {
     #[test]
     fn a_turn_passes_to_the_newest_packet_when_a_handshake_ends_or_stalls() {
         let (mut turns, now) = (Turns::default(), Instant::now());
-        (0..1000).for_each(|it| turns.push(it, now));
+        (0..500).for_each(|it| turns.push(it, now));
         let begun = Vec::from_iter(std::iter::from_fn(|| turns.next(now)));
-        assert_eq!((begun.len(), begun[0].1), (MAX_TURNS, 999));
+        assert_eq!((begun.len(), begun[0].1), (MAX_TURNS, 499));
         turns.end(begun[5].0);
         assert!(turns.next(now).is_some() && turns.next(now).is_none());
         assert_eq!(turns.due(), Some(now + TURN_TIME));
         assert_eq!(turns.expire(now + TURN_TIME).count(), 0);
         assert!(turns.next(now + TURN_TIME).is_some());
-        assert_eq!(turns.expire(now + QUEUE_TIME).count(), 1000 - MAX_TURNS - 2);
+        assert_eq!(turns.expire(now + QUEUE_TIME).count(), 500 - MAX_TURNS - 2);
         assert_eq!(turns.due(), None);
     }
 }

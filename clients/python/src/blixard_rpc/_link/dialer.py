@@ -7,10 +7,11 @@ from collections.abc import Callable
 
 import iroh
 from grpc import ChannelConnectivity as State
+from grpc import StatusCode
 
 from .._monitor import Monitor
 from .._options import Settings
-from .._wire.status import Unavailable
+from .._wire.status import Refused, Status, StatusError, Unavailable
 from . import fast_copy
 from .connection import Connection
 from .quic import ALPN, Quic, acquire, guarded
@@ -31,7 +32,7 @@ class Dialer:
         self._endpoint = settings.endpoint
         self._current: Connection | None = None
         self._connections: set[Connection] = set()
-        self._attempt: asyncio.Task[str | None] | None = None
+        self._attempt: asyncio.Task[Status | None] | None = None
         self._persistent = False
         self._backoff = self._retry_at = 0.0
 
@@ -43,8 +44,10 @@ class Dialer:
                     return connection
             else:
                 failure = await asyncio.shield(self._dial())
+                if failure and (failure.code is not StatusCode.UNAVAILABLE or not wait_for_ready):
+                    raise StatusError(failure.code, failure.message)
                 if not (self._current or wait_for_ready):
-                    raise Unavailable(failure or "the server closed the new connection")
+                    raise Unavailable("the server closed the new connection")
         raise Unavailable("the channel is closed")
 
     def connect(self) -> None:
@@ -67,13 +70,14 @@ class Dialer:
         finally:
             self._endpoint = None
 
-    def _dial(self) -> asyncio.Task[str | None]:
+    def _dial(self) -> asyncio.Task[Status | None]:
         if self._attempt is None:
             self._attempt = asyncio.create_task(self._try())
         return self._attempt
 
-    async def _try(self) -> str | None:
+    async def _try(self) -> Status | None:
         """Makes one attempt, and returns the reason if it fails."""
+        code = StatusCode.UNAVAILABLE
         try:
             await asyncio.sleep(max(0.0, self._retry_at - time.monotonic()))
             self._set_state(State.CONNECTING)
@@ -81,6 +85,8 @@ class Dialer:
                 self._current = await self._open()
         except TimeoutError:
             why = f"no answer within {self._settings.connect_timeout:g} s"
+        except Refused as error:
+            code, why = error.status.code, str(error)
         except Exception as error:
             why = str(error)
             if "UnknownIssuer" in why:
@@ -97,7 +103,7 @@ class Dialer:
         self._retry_at = time.monotonic() + self._backoff * random.uniform(0.8, 1.2)
         self._set_state(State.TRANSIENT_FAILURE)
         self._redial()
-        return f"cannot connect to {self._settings.address.id().fmt_short()}: {why}"
+        return Status(code, f"cannot connect to {self._settings.address.id().fmt_short()}: {why}")
 
     async def _open(self) -> Connection:
         if self._endpoint is None:

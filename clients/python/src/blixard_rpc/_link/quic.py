@@ -19,7 +19,7 @@ import iroh
 
 from .._wire.frames import HEADER, Frame, decode_header
 from .._wire.limits import FRAME_BYTES, Limits
-from .._wire.status import Unavailable
+from .._wire.status import Refused, Unavailable
 
 T = TypeVar("T")
 
@@ -38,6 +38,8 @@ class Close(enum.IntEnum):
 
 
 _NEVER_BEGUN = (Close.TOO_MANY_CONNECTIONS, Close.DRAINED, Close.UNKNOWN_KEY)
+# A refusal has the sum of this number and its status code.
+_REFUSED = 256
 # The bindings report the code only as text, after the peer's reason if there is one.
 _CLOSE_CODE = re.compile(r"closed by peer: (?:.* \(code (\d+)\)|(\d+))", re.DOTALL)
 
@@ -121,7 +123,10 @@ class Quic:
         if reason is None:
             return None
         code = _CLOSE_CODE.fullmatch(reason)
-        never_begun = code is not None and int(code[1] or code[2]) in _NEVER_BEGUN
+        number = int(code[1] or code[2]) if code else 0
+        if 1 <= number - _REFUSED <= 16:
+            return Refused(number - _REFUSED, f"the server has refused the connection: {reason}")
+        never_begun = number in _NEVER_BEGUN
         return Unavailable(f"the connection has ended: {reason}", not_accepted=never_begun)
 
     def close(self, code: Close, reason: str) -> None:

@@ -36,6 +36,15 @@ class Unavailable(StatusError):
         super().__init__(StatusCode.UNAVAILABLE, message, not_accepted=not_accepted)
 
 
+class Refused(Unavailable):
+    """The server has refused the connection with a status code."""
+
+    def __init__(self, number: int, message: str) -> None:
+        super().__init__(message, not_accepted=True)
+        code = next(it for it in StatusCode if it.value[0] == number)
+        self.status = self.status._replace(code=code)
+
+
 class Malformed(StatusError):
     """The server has violated the protocol."""
 

@@ -33,7 +33,8 @@ use crate::{
     connection::Destination,
     connection::{ChannelState, NetworkPath},
     connection::{Lifecycle, Phase},
-    dispatch::Dispatch,
+    dispatch::{Dispatch, Refused},
+    metadata::CONNECTION_REFUSED,
     method::Priority,
     status::{Result, Status},
     transport::grpc::{
@@ -195,12 +196,17 @@ impl GrpcConnection {
                     result => return result,
                 }
             };
-            Err(Box::pin(
+            let mut status = Box::pin(
                 inner
                     .confirmed
                     .check(status, head, |probe| self.probe(probe)),
             )
-            .await)
+            .await;
+            if !status.was_accepted() && status.metadata().get(CONNECTION_REFUSED).is_some() {
+                status = status.with_source(Refused);
+                inner.lifecycle.enter(Phase::Draining(status.clone()));
+            }
+            Err(status)
         }
     }
 

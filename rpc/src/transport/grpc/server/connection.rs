@@ -36,7 +36,8 @@ use crate::{
     admission::Accounts,
     call::Subscribed,
     call::{Peer, Standing},
-    connection::NetworkPath,
+    connection::{NetworkPath, Phase},
+    metadata::CONNECTION_REFUSED,
     peers::{Presence, Session, Traffic},
     server::Router,
     status::{Result, Status},
@@ -89,10 +90,9 @@ impl ConnectionContext {
             .await
             .err()
             .map(|mut status| {
-                // A pool passes a refusal with metadata to its caller, instead of sending the call again.
                 status
                     .metadata_mut()
-                    .append("blixard-connection-refused", "1")
+                    .append(CONNECTION_REFUSED, "1")
                     .expect("the entry is valid");
                 status
             });
@@ -151,14 +151,29 @@ impl ConnectionContext {
         self.accounts.standing == Some(Standing::Unknown)
     }
 
-    /// Lets the calls of a draining connection complete if its unknown client has gained a role.
-    pub(super) fn spare_if_known(&self, shutdown: &mut ConnectionShutdown) {
-        if self.is_unknown()
-            && self.refusal.is_none()
-            && self.shared.standing(&self.peer) > self.accounts.standing
-        {
+    /// Records why the connection drains, and returns whether its client is unknown. If that client has
+    /// gained a role meanwhile, its calls may complete.
+    pub(super) fn on_drain(&self, shutdown: &mut ConnectionShutdown) -> bool {
+        let change = self
+            .shared
+            .standing(&self.peer)
+            .cmp(&self.accounts.standing);
+        if self.is_unknown() && self.refusal.is_none() && change.is_gt() {
             shutdown.spare_calls();
         }
+        let reason = if self.shared.admission.is_draining() {
+            "the server has shut down"
+        } else if change.is_ne() {
+            "the roles of the peer have changed"
+        } else if self.is_unknown() {
+            "the server does not know this client"
+        } else {
+            "the connection has reached its maximum age"
+        };
+        self.session
+            .lifecycle()
+            .enter(Phase::Draining(Status::unavailable(reason)));
+        self.is_unknown() && change.is_eq()
     }
 
     /// Returns the status of aborted calls.

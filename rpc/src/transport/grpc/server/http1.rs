@@ -101,6 +101,7 @@ where
             end = &mut http1 => {
                 if let Err(error) = end {
                     tracing::debug!(peer = %connection.peer, error = %OneLine(&error), "a connection broke");
+                    connection.session.close(&format!("the connection broke: {error}"));
                 }
                 return;
             }
@@ -113,7 +114,7 @@ where
                 Step::Drain => {
                     drains = true;
                     connection.drain();
-                    connection.spare_if_known(&mut shutdown);
+                    connection.on_drain(&mut shutdown);
                     cut = Some(Box::pin(connection.subscriber_overdue()));
                 }
                 Step::CloseIdle => {}
@@ -129,11 +130,11 @@ where
             // A response enforces its own deadline, but it is not polled while the client does not read.
             () = overdue(&mut active) => {
                 tracing::debug!(peer = %connection.peer, "an answer was not read within its deadline");
-                return;
+                return connection.session.close("a response was not read within its deadline");
             }
             limit = unread(&mut calls) => {
                 connection.report_unread(limit);
-                return;
+                return connection.session.close("a response was not read (`GrpcServer::max_unread_bytes`)");
             }
         }
     }

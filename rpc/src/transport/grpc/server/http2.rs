@@ -212,10 +212,9 @@ where
             Some(()) = OptionFuture::from(cut.as_mut()) => return false,
             step = shutdown.next() => match step {
                 Step::Drain => {
-                    connection.spare_if_known(&mut shutdown);
                     cut = Some(Box::pin(connection.subscriber_overdue()));
                     drains.store(true, Ordering::Relaxed);
-                    if connection.is_unknown() {
+                    if connection.on_drain(&mut shutdown) {
                         receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
                     }
                     h2.graceful_shutdown();

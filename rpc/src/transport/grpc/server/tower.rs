@@ -1,6 +1,7 @@
 //! Implements tower's `Service` for generated servers and for [`GrpcService`], so that tonic's own `Server` can serve them.
 
 use std::{
+    any::Any,
     convert::Infallible,
     error::Error as StdError,
     fmt,
@@ -18,7 +19,8 @@ use crate::call::Extensions;
 use crate::{
     call::Peer,
     dispatch::{BoxFuture, Dispatch},
-    server::{Checked, Server, Service},
+    server::{Checked, Router, Server, Service},
+    status::Status,
     transport::grpc::protocol::encoding::Encoding,
 };
 
@@ -99,7 +101,7 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        serve(self.clone(), Arc::clone(&DEFAULT_OPTIONS), request)
+        serve(self.clone(), None, Arc::clone(&DEFAULT_OPTIONS), request)
     }
 }
 
@@ -118,8 +120,12 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
+        let router = (&self.dispatch as &dyn Any).downcast_ref::<Router>();
+        let refusal =
+            router.and_then(|it| it.peers.as_ref()?.revocation(&peer(request.extensions())));
         serve(
             Checked(self.dispatch.clone()),
+            refusal,
             Arc::clone(&self.options),
             request,
         )
@@ -130,6 +136,7 @@ static DEFAULT_OPTIONS: LazyLock<Arc<MessageOptions>> = LazyLock::new(Arc::defau
 
 fn serve<D, B>(
     dispatch: D,
+    refusal: Option<Status>,
     options: Arc<MessageOptions>,
     request: http::Request<B>,
 ) -> BoxFuture<'static, Result<http::Response<TonicBody>, Infallible>>
@@ -145,7 +152,7 @@ where
     );
     let request = request.map(TonicBody::new);
     Box::pin(async move {
-        let response = answer(&dispatch, &options, None, peer, &callers, None, request).await;
+        let response = answer(&dispatch, &options, None, peer, &callers, refusal, request).await;
         Ok(response.map(TonicBody::new))
     })
 }
