@@ -376,7 +376,15 @@ impl Link for IrohLink {
         // Each check takes a socket, and all clients of a server can fall silent at once.
         static CHECKS: Semaphore = Semaphore::const_new(MAX_CLIENT_CHECKS);
         let place = self.endpoint.is_none().then(|| CHECKS.try_acquire());
-        is_proof && place.as_ref().is_none_or(Result::is_ok) && port::is_closed(address).await
+        // All agents of a hub ask at the same time, and would overflow the socket of its successor.
+        let probes = if self.shared.dialled.as_ref().is_some_and(|it| it.is_patient) {
+            1
+        } else {
+            port::PROBES
+        };
+        is_proof
+            && place.as_ref().is_none_or(Result::is_ok)
+            && port::is_closed(address, probes).await
     }
 
     /// iroh derives no key for stateless resets from the identity, so a restarted server ignores the

@@ -11,29 +11,29 @@ use crate::platform::sleep;
 /// Interval and number of the probes. Linux reports a closed port once a second, and the packets of
 /// QUIC compete for that report.
 const INTERVAL: Duration = Duration::from_millis(50);
-const PROBES: u32 = 16;
+pub(super) const PROBES: u32 = 16;
 
 /// Returns whether the host at `address` reports that no process has opened this port, which is the case after the process was killed.
 ///
 /// A router that translates addresses answers in the same way for a live process, so the caller must know that there is none. A live
 /// process ignores the byte that is sent to it, because no QUIC packet begins with it.
-pub(super) async fn is_closed(address: SocketAddr) -> bool {
-    let answer = probe(address).await;
+pub(super) async fn is_closed(address: SocketAddr, probes: u32) -> bool {
+    let answer = probe(address, probes).await;
     matches!(answer, Err(error) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// Returns whether the port is closed or has no route. An attempt to connect over TCP would then fail.
 pub(super) async fn is_refused(address: SocketAddr) -> bool {
-    probe(address).await.is_err()
+    probe(address, PROBES).await.is_err()
 }
 
-async fn probe(address: SocketAddr) -> io::Result<()> {
+async fn probe(address: SocketAddr, probes: u32) -> io::Result<()> {
     // The operating system reports errors from the network, such as "port unreachable", only on connected sockets.
     let socket = connected(address)?;
-    for _ in 0..PROBES {
+    for _ in 0..probes {
         socket.send(&[0])?;
         socket.take_error()?.map_or(Ok(()), Err)?;
-        sleep(INTERVAL).await;
+        sleep(INTERVAL * PROBES / probes).await;
         socket.take_error()?.map_or(Ok(()), Err)?;
     }
     Ok(())
@@ -84,9 +84,9 @@ mod tests {
                 continue;
             };
             let address = socket.local_addr().expect("it is bound");
-            assert!(!is_closed(address).await);
+            assert!(!is_closed(address, PROBES).await);
             drop(socket);
-            assert!(is_closed(address).await);
+            assert!(is_closed(address, PROBES).await);
         }
     }
 

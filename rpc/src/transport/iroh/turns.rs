@@ -77,7 +77,7 @@ const MAX_WAITING: usize = 512;
 
 /// Time after which a handshake continues without its turn. Far and silent clients cost no processor
 /// time, and must not hold up others.
-const TURN_TIME: Duration = Duration::from_millis(250);
+const TURN_TIME: Duration = Duration::from_millis(500);
 
 /// Time after which a waiting packet is forgotten. Its client repeats it, unless it has given up.
 const QUEUE_TIME: Duration = Duration::from_secs(1);
