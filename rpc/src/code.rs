@@ -80,6 +80,19 @@ impl Code {
         self as u32
     }
 
+    /// Returns the code of calls whose connection has failed with this code. It is kept if a further attempt
+    /// would not change it.
+    pub(crate) const fn of_connection(self) -> Self {
+        match self {
+            Self::PermissionDenied
+            | Self::Unauthenticated
+            | Self::InvalidArgument
+            | Self::ResourceExhausted
+            | Self::FailedPrecondition => self,
+            _ => Self::Unavailable,
+        }
+    }
+
     /// Returns the name in the spelling of the gRPC documents, such as `NOT_FOUND`.
     #[must_use]
     pub const fn name(self) -> &'static str {

@@ -31,7 +31,7 @@ async fn inspection_is_off_by_default_and_follows_its_rule() {
         .await;
     }
     let mut watch =
-        user.spawn("blixard inspect $TICKET --key own.key --json --watch --interval 10ms");
+        user.spawn("blixard inspect $TICKET --key-file own.key --json --watch --interval 10ms");
     for _ in 0..2 {
         assert!(watch.line().await.contains(r#""refusals":2"#));
     }
@@ -73,7 +73,9 @@ async fn hung_calls_and_traffic_appear_on_both_transports_as_plain_text() {
                 .map(drop)
         });
         arrivals.recv().await;
-        let command = format!("blixard inspect $TICKET --method hang --transport {transport}");
+        let command = format!(
+            "blixard inspect $TICKET --peer 127.0.0.1 --method hang --transport {transport}"
+        );
         let (text, json) = (user.ok(&command).await, user.json(&command).await);
         assert!(
             text.contains("calls: 1\n") && !text.contains("\nforged") && !text.contains("secret"),

@@ -244,11 +244,15 @@ impl Caller {
             [Kind::Sick { .. }]
                 if sick() == sick_before && sick_before.len() == 1 && self.to.len() > 1 =>
             {
-                let hit = results[40..]
-                    .iter()
-                    .filter(|it| it.1.is_err() || ledger.runs(it.0) == sick_before)
-                    .count();
-                ledger.check(hit < 2, || {
+                let hits = |from: usize| {
+                    results[from..]
+                        .iter()
+                        .filter(|it| it.1.is_err() || ledger.runs(it.0) == sick_before)
+                        .count()
+                };
+                let hit = hits(40);
+                // A busy member may get the three calls that reveal its sickness only after the first second.
+                ledger.check(hit < 2 || hits(0) <= 3, || {
                     format!("5: a sick member gets {hit} of 100 calls")
                 });
             }

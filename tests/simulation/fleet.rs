@@ -281,7 +281,7 @@ fn a_failed_admission_affects_only_its_connection() {
 
 #[test]
 fn a_group_avoids_a_member_that_refuses_it() {
-    for code in [Code::Unavailable, Code::PermissionDenied] {
+    for code in [Code::Internal, Code::PermissionDenied] {
         simulate(1, async |sim| {
             let (_hub, targets) = start(
                 &sim,
@@ -290,6 +290,16 @@ fn a_group_avoids_a_member_that_refuses_it() {
             .await;
             let other = sim.host("other").run(serve(desk()).spawn()).await?;
             for target in targets {
+                let expected = if code == Code::Internal {
+                    Code::Unavailable
+                } else {
+                    code
+                };
+                fails(
+                    DeskClient::connect(&target).lazy().await?.wait(0).await,
+                    expected,
+                    "refuses this client: no",
+                );
                 let client = DeskClient::connect(format!("{target},{}", other.ticket())).await?;
                 for _ in 0..500 {
                     client.wait(0).await?;
@@ -509,7 +519,7 @@ fn inspection_shows_calls_of_both_directions_and_no_secrets() {
         };
         assert_eq!(
             [&revoked.reason, &overview.disconnects[0].reason],
-            ["stolen"; 2]
+            ["revoked: stolen"; 2]
         );
         assert_eq!(
             (&*login.reason, login.count),

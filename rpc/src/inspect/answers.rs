@@ -66,7 +66,9 @@ impl Answers {
             .filter_map(|(session, is_listed)| {
                 let activity = Arc::clone(session.activity()?);
                 query
-                    .matches(session.peer(), activity.transport)
+                    .matches(session.peer(), activity.transport, || {
+                        route(activity.traffic().path)
+                    })
                     .then_some((session, activity, is_listed))
             })
     }
@@ -125,7 +127,7 @@ impl Inspect for Answers {
             let all = all
                 .latest()
                 .into_iter()
-                .filter(|it| query.matches(&it.peer, it.transport));
+                .filter(|it| query.matches(&it.peer, it.transport, String::new));
             all.map(|it| Incident {
                 peer: name(&it.peer),
                 transport: it.transport.to_owned(),
@@ -152,11 +154,12 @@ impl Inspect for Answers {
 }
 
 impl Query {
-    fn matches(&self, peer: &Peer, transport: &str) -> bool {
+    fn matches(&self, peer: &Peer, transport: &str, route: impl FnOnce() -> String) -> bool {
         let has = |peer: &Peer| contains(&name(peer), &self.peer);
         (self.transport.is_empty() || self.transport == transport)
             && (self.peer.is_empty()
                 || has(peer)
+                || contains(&route(), &self.peer)
                 || peer.key().is_some_and(|it| has(&Peer::Key(*it))))
     }
 
@@ -226,17 +229,21 @@ fn describe(session: &Session, activity: &Activity, is_listed: bool) -> Connecti
         state: state.to_owned(),
         is_listed,
         is_callable: session.is_callable(),
-        path: match traffic.path {
-            Some(NetworkPath::Direct(address)) => address.to_string(),
-            Some(NetworkPath::Relay(relay)) => relay,
-            _ => String::new(),
-        },
+        path: route(traffic.path),
         round_trip: traffic.round_trip,
         age: session.lifecycle().since.elapsed(),
         received_bytes: traffic.received_bytes,
         sent_bytes: traffic.sent_bytes,
         incoming_calls: count(false),
         outgoing_calls: count(true),
+    }
+}
+
+fn route(path: Option<NetworkPath>) -> String {
+    match path {
+        Some(NetworkPath::Direct(address)) => address.to_string(),
+        Some(NetworkPath::Relay(relay)) => shortened(&relay).to_owned(),
+        _ => String::new(),
     }
 }
 

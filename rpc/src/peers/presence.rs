@@ -62,7 +62,8 @@ impl Presence {
                 verdict = timeout(ADMISSION_TIMEOUT, hook.run(self.session.clone())) => {
                     if let Err(reason) = verdict.unwrap_or_else(|_| Err(late())) {
                         // Only the code and the message reach the client on both transports.
-                        self.session.end(Status::new(reason.code(), reason.message()).with_not_accepted());
+                        let code = reason.code().of_connection();
+                        self.session.end(Status::new(code, reason.message()).with_not_accepted());
                     }
                 }
             }

@@ -141,7 +141,10 @@ impl ConnectedPeers {
     /// The server must own a connection to close it. In memory, and inside a server of tonic or axum, only
     /// further calls are refused. Channels with which the program has dialled the peer stay open.
     pub fn revoke(&self, peer: impl Into<Peer>, reason: &str) -> usize {
-        let (peer, reason) = (identity(&peer.into()), Status::permission_denied(reason));
+        let (peer, reason) = (
+            identity(&peer.into()),
+            Status::permission_denied(format!("revoked: {reason}")),
+        );
         // A new connection finds this entry, or is already among the open ones.
         self.write().revoked.insert(peer.clone(), reason.clone());
         self.end(|it| identity(it) == peer, &reason)

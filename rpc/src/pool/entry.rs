@@ -351,21 +351,15 @@ impl<C: Connect> Entry<C> {
     }
 
     fn unreachable(&self, reason: &Status) -> Status {
-        // Codes that a further attempt would not change are kept.
-        let code = match reason.code() {
-            code @ (Code::PermissionDenied
-            | Code::Unauthenticated
-            | Code::InvalidArgument
-            | Code::ResourceExhausted
-            | Code::FailedPrecondition) => code,
-            code if Refused::is_source_of(reason) => code,
-            _ => Code::Unavailable,
-        };
         let (peer, mut why) = (format!("{:?}", self.peer), reason.message().to_owned());
         if !why.contains(&peer) {
-            why = format!("cannot reach {peer}: {why}");
+            why = if Refused::is_source_of(reason) {
+                format!("{peer} refuses this client: {why}")
+            } else {
+                format!("cannot reach {peer}: {why}")
+            };
         }
-        Status::new(code, why)
+        Status::new(reason.code().of_connection(), why)
             .with_source(reason.clone())
             .with_not_accepted()
     }

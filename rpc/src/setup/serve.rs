@@ -97,7 +97,8 @@ impl Serve {
     }
 
     /// Runs `hook` for each new connection over iroh or gRPC, before the connection is listed or served.
-    /// The hook can fill the session. The code and the message of its error are the answer to the client's calls.
+    /// The hook can fill the session. Its error answers the client's calls, with the same codes as an error
+    /// of [`on_connect`](super::Connecting::on_connect).
     ///
     /// If the hook panics or exceeds [`ADMISSION_TIMEOUT`](crate::peers::ADMISSION_TIMEOUT), this connection
     /// is refused with `UNAVAILABLE`. The hook cannot call the client. It does not see the calls of the

@@ -1,13 +1,14 @@
 //! Fetches the sections of `blixard inspect`, once or repeatedly.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use blixard_rpc::{
     Channel, Code,
     inspect::{Inspect as _, InspectClient, Query},
 };
 use clap::{Args, ValueEnum};
-use tokio::time::sleep;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
 
 use super::rows::{self, Report};
 use crate::{
@@ -21,9 +22,13 @@ use crate::{
 /// Show the connections, calls in flight, refusals and limits of a server
 ///
 /// The server must enable this with `serve(..).inspect(rule)`. For nodes, see also `blixard node inspect`.
+///
+/// ID is the number of a connection; this command has one too. LISTED tells whether the server's list of
+/// peers has it, and OFFER whether the server can call it. IN and OUT count its calls. Subscriptions are calls
+/// that last. For a limit on each peer or connection, USED is the highest use.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
-  blixard inspect \"$TICKET\" --key operator.key
+  blixard inspect \"$TICKET\" --key-file operator.key
   blixard inspect \"$TICKET\" --show calls --older-than 10s --watch
   blixard inspect \"$TICKET\" --show connections --json")]
 pub(crate) struct Inspect {
@@ -92,7 +97,17 @@ impl View {
         output: Output,
     ) -> Result<()> {
         loop {
-            match async { self.report(connect().await?, output).await }.await {
+            let mut report = pin!(async { self.report(connect().await?, output).await });
+            let report = loop {
+                match timeout(PATIENCE, &mut report).await {
+                    Ok(report) => break report,
+                    Err(_) => output.aside(
+                        &json!({ "warning": WAITING }),
+                        [format!("warning: {WAITING}")],
+                    ),
+                }
+            };
+            match report {
                 Ok(report) => {
                     if self.watch && output.is_pretty() {
                         output.raw(CLEAR_SCREEN)?;
@@ -199,6 +214,9 @@ fn first<T>(mut all: Vec<T>, limit: u32) -> (Vec<T>, u64) {
 
 /// Number of rows of --all. A higher --limit raises it.
 const MAX_ROWS: u32 = 1_000_000;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+const WAITING: &str = "still waiting for the server";
 
 const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
 

@@ -1,6 +1,9 @@
 //! Formats the answers of inspection as tables and as JSON.
 
-use std::{iter::once, time::Duration};
+use std::{
+    iter::once,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use blixard_rpc::{
     inspect::{Call, Connection, Incident, Limit},
@@ -22,7 +25,7 @@ type Cell = (&'static str, &'static str, Value);
 impl Report {
     pub(super) fn new(has_whole_keys: bool) -> Self {
         Self {
-            json: json!({}),
+            json: json!({ "unix_time": UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() }),
             lines: Vec::new(),
             has_whole_keys,
         }

@@ -11,7 +11,7 @@ use crate::{
     connection::Phase,
     dispatch::BoxFuture,
     link::{
-        io::{CloseCode, Link, Packets},
+        io::{CloseCode, KEEP_ALIVE, Link, Packets},
         lane::Wake,
         limits::MAX_LANES,
         ping::{KEEP_ALIVE_ID, ping_id, put_ping},
@@ -174,10 +174,20 @@ async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
 async fn ping<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
     let mut packets = state.link.packets();
-    let mut last_loss = None;
+    let (mut last_loss, mut last_ping) = (None, Instant::now());
     loop {
+        let acknowledged = state.link.acknowledged();
         busy_interval(state).await;
         spread_over_loss(lanes, &mut packets, &mut last_loss);
+        // On a quiet link, an acknowledged keep-alive serves as the ping. Only a server that hangs behind a
+        // working connection needs a Ping, and that server has ten timeouts.
+        if state.link.keep_alive() > KEEP_ALIVE
+            && state.link.acknowledged() != acknowledged
+            && last_ping.elapsed() < state.liveness.config.timeout
+        {
+            continue;
+        }
+        last_ping = Instant::now();
         if let Err(status) = ping_once(lanes).await {
             return status;
         }

@@ -302,7 +302,11 @@ impl<L: Link> State<L> {
         if let Broken::Closed(code, reason) = broken
             && let Some(number @ 1..=16) = code.checked_sub(REFUSED_CODE.into())
         {
-            let message = format!("{}: {}", self.link.peer(), OneLine(reason));
+            let message = format!(
+                "{} refuses this client: {}",
+                self.link.peer(),
+                OneLine(reason)
+            );
             return Status::new(Code::from_number(number as u32), message)
                 .with_source(Refused)
                 .with_not_accepted();
