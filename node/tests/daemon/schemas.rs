@@ -9,9 +9,10 @@ use blixard_rpc::{method::ServiceDescriptor, reflection::ReflectionClient};
 
 use crate::cluster;
 
-fn own() -> [&'static ServiceDescriptor; 4] {
+fn own() -> [&'static ServiceDescriptor; 5] {
     [
         blixard_node::control::ControlService::descriptor(),
+        blixard_rpc::inspect::InspectService::descriptor(),
         KvService::descriptor(),
         NodeService::descriptor(),
         TokensService::descriptor(),
