@@ -147,7 +147,7 @@ pub mod wire;
 
 #[cfg_attr(
     not(all(feature = "iroh", feature = "grpc")),
-    allow(unused, reason = "each transport uses a part")
+    allow(unused, unreachable_pub, reason = "each transport uses a part")
 )]
 mod admission;
 mod connection;
