@@ -20,6 +20,11 @@ network *TESTS:
 release-check *ARGS:
     @CI=true python3 .ci/parts.py "$@"
 
+# Compares a congestion controller (bbr, bbr3, cubic, reno) with TCP on a grid of links, on virtual time.
+[positional-arguments]
+links *ARGS:
+    cargo run --release -p links -- "$@"
+
 # Runs the examples of each release with the current crates, and calls between each release and the current build.
 released:
     bash .ci/check released-build released-run

@@ -332,6 +332,10 @@ impl Node {
             .layer(carried)
             .layer(Measure::server(&calls));
         config.runner.migration = served(&config, &disabled);
+        let router = network
+            .max_silence()
+            .into_iter()
+            .fold(router, Router::max_silence);
         let runner = match &endpoint {
             Some(endpoint) => {
                 let contents = images.as_ref().map(ImageHost::protocol);

@@ -103,7 +103,8 @@ impl Relays {
 /// Does not contain the token.
 impl fmt::Debug for Relays {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Relays").field(&self.urls).finish()
+        let network = NetworkConfig::new().reach(Reach::Relays(self.urls.clone()));
+        f.debug_tuple("Relays").field(&network.relays()).finish()
     }
 }
 

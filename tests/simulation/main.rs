@@ -17,6 +17,7 @@ mod nodes;
 mod rules;
 mod scenario;
 mod service;
+mod silence;
 
 use std::{env, ops::Range, panic::catch_unwind, process::Command};
 

@@ -10,7 +10,10 @@ use blixard_bench::{
     lab::{self, Nat, Site, wire::Link},
     median, quantile,
 };
-use blixard_rpc::{NetworkConfig, connect, serve};
+use blixard_rpc::{
+    NetworkConfig, connect, serve,
+    transport::grpc::{ClientTls, STREAM_WINDOW_BYTES},
+};
 use tokio::{
     runtime::Runtime,
     task::JoinSet,
@@ -23,7 +26,7 @@ use crate::{
     link,
     net::Net,
     stack::{Client, Stack as _},
-    stacks::{BenchClient, Tonic, router},
+    stacks::{BenchClient, OursGrpc, Tonic, router},
     tls::{self, Secrets},
 };
 
@@ -95,8 +98,7 @@ fn compare(args: &[&str]) -> Outcome<()> {
 /// Returns MiB/s, two quantiles of the small calls and one of any heartbeats, in milliseconds.
 fn sample(stack: &str, link: Link, seconds: u64) -> Outcome<Vec<f64>> {
     let (client, server) = (Site::new(Nat::Cone, link), Site::public());
-    if let Some(tcp) = stack.strip_prefix("tonic-") {
-        let tcp = tcp.trim_end_matches(WIDE);
+    if let ["tonic" | "grpc", tcp, ..] = stack.split('-').collect::<Vec<_>>()[..] {
         for site in [&client, &server] {
             site.run(&format!(
                 "ip route replace default via {}.1 congctl {tcp}",
@@ -135,12 +137,25 @@ async fn server(stack: &str, address: Ipv4Addr) -> Outcome<()> {
         own: address.into(),
         seen: address.into(),
     };
-    let window = stack.ends_with(WIDE).then_some(WIDE_WINDOW_BYTES);
+    if stack.starts_with("grpc-") {
+        let server = OursGrpc::<true>::start(net).await?;
+        println!("{}", server.address()?);
+        return pending().await;
+    }
+    let window = WINDOWS
+        .iter()
+        .find(|it| stack.ends_with(it.0))
+        .map(|it| it.1);
     println!("{}", Tonic::<true>::with_window(net, window)?.address()?);
     pending().await
 }
 
 async fn client(stack: &str, target: &str, time: Duration) -> Outcome<Vec<f64>> {
+    if stack.starts_with("grpc-") {
+        let tls =
+            ClientTls::new(Secrets::shared()?.certificate.as_bytes())?.server_name(tls::NAME)?;
+        return measure(BenchClient::new(connect(target).tls(tls).await?), time).await;
+    }
     let Some(congestion) = stack.strip_prefix("ours-") else {
         return measure(Tonic::<true>::to(target)?.connect().await?, time).await;
     };
@@ -183,12 +198,11 @@ async fn measure(client: impl Client, time: Duration) -> Outcome<Vec<f64>> {
 const ROUND_TRIPS: [u64; 3] = [20, 100, 300];
 const LOSSES: [u64; 3] = [0, 1, 5];
 
-/// Each name continues with the congestion control.
+/// Each name continues with the congestion control. `grpc-bbr` is our gRPC transport.
 const STACKS: &str = "ours-auto,tonic-cubic-wide,tonic-bbr-wide,tonic-bbr";
 
-/// Ending of the stacks whose HTTP/2 windows are as large as those of a far iroh connection. The default is 1 MiB.
-const WIDE: &str = "-wide";
-const WIDE_WINDOW_BYTES: u32 = 4 << 20;
+/// Endings of tonic's stacks with the windows of a far iroh connection, and of our gRPC. Its default is 1 MiB.
+const WINDOWS: [(&str, u32); 2] = [("-wide", 4 << 20), ("-narrow", STREAM_WINDOW_BYTES)];
 
 const SMALL_EVERY: Duration = Duration::from_millis(50);
 const MAX_CALL_TIME: Duration = Duration::from_secs(10);

@@ -63,6 +63,11 @@ impl Proxy {
         let router = Router::new()
             .fallback(upstream::logged(remote.channel()))
             .limits(self.target.sizes.of_tunnel());
+        let router = self
+            .target
+            .max_silence
+            .into_iter()
+            .fold(router, Router::max_silence);
         // Stock clients put all their streams on one connection.
         let config = GrpcConfig {
             max_calls_per_connection: 16_384,

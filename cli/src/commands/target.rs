@@ -13,6 +13,7 @@ use crate::{
 /// Give names to targets, in ~/.config/blixard/targets.toml
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:\n  blixard target add demo \"$TICKET\"\n  blixard list demo")]
+#[allow(clippy::large_enum_variant, reason = "a process has one command")]
 pub(crate) enum Target {
     /// Save a target, and the files of its key and certificates
     #[command(after_help = "Examples:

@@ -48,6 +48,8 @@ impl Ticket {
         };
         match self {
             Self::Show { .. } => {
+                // Writing the ticket removes the tokens of its relays.
+                let peer: IrohPeer = peer.ticket().parse()?;
                 let mut rows = vec![["key".into(), peer.to_string()]];
                 rows.extend(
                     peer.address()
@@ -75,7 +77,13 @@ impl Ticket {
                     .fold(EndpointAddr::new(peer.id()), EndpointAddr::with_ip_addr);
                 let peer =
                     IrohPeer::from(relay.into_iter().fold(peer, EndpointAddr::with_relay_url));
-                output.result(&as_json(&peer), [peer.ticket()])
+                let shown: IrohPeer = peer.ticket().parse()?;
+                if shown != peer {
+                    output.hint(
+                        "A ticket contains no token; clients pass it with --relay-token-file.",
+                    );
+                }
+                output.result(&as_json(&shown), [shown.ticket()])
             }
         }
     }

@@ -5,11 +5,14 @@ use std::path::{Path, PathBuf};
 use blixard_rpc::{
     NetworkConfig,
     setup::load_or_create_key,
-    transport::{grpc::ClientTls, iroh::SecretKey},
+    transport::{
+        grpc::ClientTls,
+        iroh::{RelayUrl, SecretKey},
+    },
 };
 use clap::Args;
 
-use super::folder::default_key_file;
+use super::{address::parse_relay, folder::default_key_file};
 use crate::{
     error::{Error, Result},
     text,
@@ -43,6 +46,9 @@ pub(crate) struct Credentials {
     /// File with the token that the relays require
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
     relay_token_file: Option<PathBuf>,
+    /// Send the token only to these relays [default: those of --relay, or those with https in the ticket]
+    #[arg(long, value_name = "URL", value_delimiter = ',', value_parser = parse_relay, help_heading = "Connection")]
+    pub(super) relay_token_for: Vec<RelayUrl>,
 }
 
 impl Credentials {
@@ -72,6 +78,11 @@ impl Credentials {
             servername: self.servername.or(saved.servername),
             relay_ca: self.relay_ca.or(saved.relay_ca),
             relay_token_file: self.relay_token_file.or(saved.relay_token_file),
+            relay_token_for: if self.relay_token_for.is_empty() {
+                saved.relay_token_for
+            } else {
+                self.relay_token_for
+            },
         }
     }
 
@@ -97,8 +108,16 @@ impl Credentials {
             network = added.map_err(|status| Error::file("use", path, status.message()))?;
         }
         if let Some(path) = &self.relay_token_file {
-            let added = network.relay_token(&read(path)?);
+            let token = read(path)?;
+            let added = match self.relay_token_for.as_slice() {
+                [] => network.relay_token(&token),
+                relays => relays
+                    .iter()
+                    .try_fold(network, |it, relay| it.relay_token_for(relay, &token)),
+            };
             network = added.map_err(|status| Error::file("use", path, status.message()))?;
+        } else if !self.relay_token_for.is_empty() {
+            return Err(Error::usage("--relay-token-for needs --relay-token-file"));
         }
         Ok(network)
     }

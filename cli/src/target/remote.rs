@@ -3,12 +3,12 @@
 use std::{path::PathBuf, time::Duration};
 
 use blixard_rpc::{
-    Channel, Code, Connect, NetworkConfig, Pool, PoolConfig, PooledChannel, Reach, Relay,
+    Channel, Code, Connect, NetworkConfig, Pool, PoolConfig, PooledChannel, Relay,
     transport::{
         grpc::{GrpcConnector, KeepAlive},
         iroh::{
             CONNECT_TIMEOUT, Congestion, Endpoint, IrohConnection, IrohConnector, LivenessConfig,
-            SecretKey,
+            ROAMING_TIMEOUT, SecretKey,
         },
     },
 };
@@ -37,15 +37,21 @@ pub(crate) struct TargetArgs {
     /// Time limit for connecting [default: 5s; calls over iroh wait 20s for a silent host]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
     connect_timeout: Option<Duration>,
-    /// Time after which the connection to a silent peer is closed, over iroh [default: 75s]
+    /// Time after which the connection to a silent peer is closed [default: 75s]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
-    max_silence: Option<Duration>,
+    pub(crate) max_silence: Option<Duration>,
     /// Interval of the pings while calls wait, over iroh [default: 1s]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
     ping_interval: Option<Duration>,
     /// Congestion control over iroh: auto, cubic, bbr or bbr3
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = congestion, help_heading = "Connection")]
     congestion: Congestion,
+    /// Send everything over iroh through the relay, and use no UDP
+    #[arg(long, help_heading = "Connection")]
+    pub(crate) relay_only: bool,
+    /// Ask only the name servers of the system, also if they fail
+    #[arg(long, help_heading = "Connection")]
+    no_public_dns: bool,
     /// Read host:port as http://host:port, as grpcurl does
     #[arg(long, help_heading = "Connection")]
     plaintext: bool,
@@ -70,7 +76,11 @@ impl TargetArgs {
 
     /// Returns the settings of iroh, except for the relays.
     pub(crate) fn network(&self, credentials: &Credentials) -> Result<NetworkConfig> {
-        let network = credentials.network()?.congestion(self.congestion);
+        let network = credentials
+            .network()?
+            .congestion(self.congestion)
+            .relay_only(self.relay_only)
+            .public_dns(!self.no_public_dns);
         let or = LivenessConfig::default();
         Ok(match (self.ping_interval, self.max_silence) {
             (None, None) => network,
@@ -136,7 +146,10 @@ impl TargetArgs {
                     .as_deref()
                     .map_or_else(|| Ok(SecretKey::generate()), read_key)?;
                 let network = self.network(&credentials)?;
-                let network = network.reach(Reach::of(peer.address()));
+                let network = network.reach_of(peer.address());
+                network.check().map_err(Error::rejected)?;
+                // The settings have taken any token from the ticket, so that no message shows it.
+                let peer = peer.ticket().parse()?;
                 let endpoint = network.endpoint().secret_key(key).bind().await;
                 let endpoint = endpoint.map_err(|error| {
                     Error::failed(format!("cannot open a UDP socket: {error:#}"))
@@ -154,9 +167,11 @@ impl TargetArgs {
                 }
             }
             Address::Grpc(peer) => {
+                let max_silence = self.max_silence.unwrap_or(ROAMING_TIMEOUT);
                 let mut connector = GrpcConnector::new()
+                    .max_silence(max_silence)
                     .connect_timeout(self.step_timeout())
-                    .keep_alive(KeepAlive::default())
+                    .keep_alive(KeepAlive::within(max_silence))
                     .keep_alive_without_calls(false);
                 if peer.is_tls() {
                     connector = connector.tls(credentials.tls(self.insecure)?);

@@ -108,10 +108,16 @@ impl Targets {
             match (key, file) {
                 ("target", _) => target = Some(text.to_owned()),
                 ("servername", _) => credentials.servername = Some(text.to_owned()),
+                ("relay_token_for", _) => {
+                    let relays: Result<_, _> =
+                        text.split(',').map(super::address::parse_relay).collect();
+                    credentials.relay_token_for =
+                        relays.map_err(|why| wrong(&format!("`{key}`: {why}")))?;
+                }
                 (_, Some((_, file))) => *file = Some(self.file(text)),
                 _ => {
                     return Err(wrong(&format!(
-                        "`{key}` is unknown; allowed are target, key_file, cacert, cert, cert_key, servername, relay_ca and relay_token_file"
+                        "`{key}` is unknown; allowed are target, key_file, cacert, cert, cert_key, servername, relay_ca, relay_token_file and relay_token_for"
                     )));
                 }
             }
@@ -147,6 +153,15 @@ impl Targets {
             }
         }
         saved.credentials.network()?;
+        let relays: Vec<_> = saved
+            .credentials
+            .relay_token_for
+            .iter()
+            .map(|it| it.as_str())
+            .collect();
+        if !relays.is_empty() {
+            table["relay_token_for"] = value(relays.join(","));
+        }
         table.extend(
             saved
                 .credentials

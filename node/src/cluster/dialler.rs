@@ -34,7 +34,7 @@ impl Dialler {
     ///
     /// Returns an error if a certificate or its key is invalid.
     pub fn new(config: &NodeConfig, endpoint: Option<&Endpoint>) -> Result<Self, Failure> {
-        Self::over(config, endpoint, IrohConnector::new)
+        Self::over(config, endpoint, None)
     }
 
     /// Same as [`new`](Self::new), for an endpoint that was created with `network`.
@@ -43,15 +43,20 @@ impl Dialler {
         endpoint: Option<&Endpoint>,
         network: &NetworkConfig,
     ) -> Result<Self, Failure> {
-        let connector = |it| IrohConnector::new(it).network(network.clone());
-        Self::over(config, endpoint, connector)
+        Self::over(config, endpoint, Some(network))
     }
 
     fn over(
         config: &NodeConfig,
         endpoint: Option<&Endpoint>,
-        connector: impl FnOnce(Endpoint) -> IrohConnector,
+        network: Option<&NetworkConfig>,
     ) -> Result<Self, Failure> {
+        let connector = |it| {
+            network
+                .cloned()
+                .into_iter()
+                .fold(IrohConnector::new(it), IrohConnector::network)
+        };
         let iroh = endpoint.cloned().map(connector);
         let tls = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
         let mut grpc = None;
@@ -62,7 +67,13 @@ impl Dialler {
             // A renewed certificate or authority is used without a restart.
             let client = client.certificate_files(&tls.certificate_file, &tls.key_file)?;
             // Members call each other directly, also on a host that has a proxy for the internet.
-            grpc = Some(GrpcConnector::new().tls(client).without_proxy());
+            let connector = GrpcConnector::new().tls(client).without_proxy();
+            grpc = Some(
+                network
+                    .and_then(NetworkConfig::max_silence)
+                    .into_iter()
+                    .fold(connector, GrpcConnector::max_silence),
+            );
         }
         Ok(Self {
             iroh: iroh.map(|it| (it.clone(), Pool::new(it))),

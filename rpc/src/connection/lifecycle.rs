@@ -69,7 +69,7 @@ impl Lifecycle {
     }
 
     /// Waits until new calls should use another connection.
-    #[cfg(feature = "iroh")]
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) async fn unfit(&self) -> Status {
         self.destination.until(|| self.reason(|_| true)).await
     }

@@ -59,6 +59,10 @@ struct Inner {
     inbound: Arc<Semaphore>,
     outbound: Arc<Semaphore>,
     stalled: Arc<Semaphore>,
+    on_room_on_path: Notify,
+    /// Number of streams that are open for reading, and the bytes that were read from all streams.
+    readers: AtomicUsize,
+    read_bytes: AtomicUsize,
     /// Number of open streams that carry messages.
     streams: AtomicUsize,
     /// Number of streams for which the connection's receive window has room.
@@ -123,6 +127,9 @@ impl Budget {
             inbound: Arc::new(Semaphore::new(MAX_INBOUND_BYTES)),
             outbound: Arc::new(Semaphore::new(MAX_OUTBOUND_BYTES)),
             stalled: Arc::new(Semaphore::new(max_stalled)),
+            on_room_on_path: Notify::new(),
+            readers: AtomicUsize::new(0),
+            read_bytes: AtomicUsize::new(0),
             streams: AtomicUsize::new(0),
             window_streams: AtomicUsize::new(0),
             make_room: Box::new(make_room),
@@ -168,13 +175,30 @@ impl Budget {
     /// Resolves when a write that has made no progress since this call counts as stalled.
     ///
     /// The permit allows the writer to continue without its share of [`MAX_OUTBOUND_BYTES`].
-    pub(super) async fn stalled(&self) -> OwnedSemaphorePermit {
+    /// An upload of many messages needs no permit while the path has room. Its handler is busy then, and the
+    /// server widens the window for it.
+    pub(super) async fn stalled(&self, is_upload: bool) -> Option<OwnedSemaphorePermit> {
         // The future is boxed when it is first polled. Most writes complete before that and allocate nothing.
         let permit = Box::pin(async {
             sleep(STALL_TIMEOUT).await;
-            Arc::clone(&self.0.stalled).acquire_owned().await
+            select! {
+                permit = Arc::clone(&self.0.stalled).acquire_owned() => permit.ok(),
+                () = self.0.on_room_on_path.notified(), if is_upload => None,
+            }
         });
-        permit.await.expect("the semaphore is never closed")
+        permit.await
+    }
+
+    pub(super) fn path_has_room(&self) {
+        self.0.on_room_on_path.notify_waiters();
+    }
+
+    pub(super) fn readers(&self) -> &AtomicUsize {
+        &self.0.readers
+    }
+
+    pub(super) fn read_bytes(&self) -> &AtomicUsize {
+        &self.0.read_bytes
     }
 
     /// Returns an empty charge for the bytes of a large message that arrives, if the server limits their total.

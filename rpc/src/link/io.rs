@@ -109,7 +109,35 @@ pub trait Link: Clone + Send + Sync + 'static {
     fn spare_streams(&self) -> usize {
         SPARE_STREAMS
     }
+
+    /// Sets the bytes by which the receive window exceeds that of [`make_room`](Self::make_room).
+    #[doc(hidden)]
+    fn widen(&self, _bytes: usize) {}
+
+    /// Returns the bytes that were sent and received, without the headers of packets.
+    #[doc(hidden)]
+    fn payload_bytes(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
+    /// Sends a packet that the peer acknowledges, outside of all streams. Returns false if the link cannot.
+    ///
+    /// A probe on a lane would be lost in an outage, and hold up the calls behind it until QUIC repeats it.
+    #[doc(hidden)]
+    fn probe(&self) -> bool {
+        false
+    }
+
+    /// Lets the link look for a better path, about once a second. Returns whether the path has carried
+    /// only small packets for five seconds, although large ones were sent.
+    #[doc(hidden)]
+    fn check_path(&self, _is_silent: bool) -> bool {
+        false
+    }
 }
+
+/// Time after which [`Link::check_path`] reports a narrow path.
+pub(crate) const NARROW_TIME: Duration = Duration::from_secs(5);
 
 /// Default of [`Link::keep_alive`].
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_millis(1100);

@@ -18,8 +18,8 @@ pub const MAX_LANES_PER_CONNECTION: usize = 2 * MAX_LANES * Priority::ALL.len();
 /// Maximum number of a client's streams for which a server enlarges the receive window of the connection.
 ///
 /// Up to this number of streams can be full and unread, because their handlers do not read them, without taking window space from the
-/// other calls of the connection. The streams of a far connection are eight times as large, so 20 of
-/// them fill its window.
+/// other calls of the connection. The streams of a far connection are eight times as large. The room for further
+/// streams counts towards `IrohServer::max_unread_bytes`.
 pub const MAX_UNREAD_STREAMS: usize = 96;
 
 /// Maximum number of bytes of partly received large messages per connection. Further large messages wait, and so do their senders.

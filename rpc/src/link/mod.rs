@@ -54,11 +54,11 @@ pub use server::{CallCount, Limits, serve};
 #[cfg(feature = "iroh")]
 pub(crate) use server::{Direction, serve_in};
 pub use services::Services;
-#[cfg(feature = "iroh")]
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use silence::MAX_SILENCE;
 
 #[cfg(feature = "iroh")]
-pub(crate) use io::{KEEP_ALIVE, REFUSED_CODE};
+pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use replay::{Replay, replay};

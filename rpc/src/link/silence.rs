@@ -6,7 +6,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use super::io::{KEEP_ALIVE, Link};
+use super::io::{KEEP_ALIVE, Link, NARROW_TIME};
 use crate::platform::{Instant, sleep, timeout};
 
 /// Default time after which the connection to a silent peer is closed. After an outage of 30 seconds,
@@ -82,7 +82,15 @@ pub(super) async fn silent<L: Link>(
         // If timers are late in this process, so is the task that receives packets.
         let now = Instant::now();
         let is_late = now - began > silence.step + STEP / 2;
-        silence.step(heard(), link.network_changes(), is_late, now);
+        let received = heard();
+        if link.check_path(silence.is_suspect()) {
+            // Keep-alives arrive, but the data of calls does not.
+            silence.received = received;
+            silence.steps = silence
+                .steps
+                .max(NARROW_TIME.div_duration_f64(silence.step).ceil() as u32);
+        }
+        silence.step(received, link.network_changes(), is_late, now);
         let silent = silence.length();
         let allowed = link.max_silence().unwrap_or(Duration::MAX).max(at_least);
         if silence.needs_probe() && silent >= allowed && !silence.is_roaming()
@@ -94,8 +102,12 @@ pub(super) async fn silent<L: Link>(
     }
 }
 
-/// Waits for `future` for at most `limit`, not counting up to [`MAX_SILENCE`] in which the peer is
-/// silent.
+/// Reason for closing a connection whose path is too narrow.
+pub(super) const NARROW_PATH: &str = "only small packets arrive, and QUIC needs an MTU of 1228 bytes (1248 over IPv6); \
+    raise the MTU, or use a relay or gRPC";
+
+/// Waits for `future` for at most `limit`, not counting the time in which the peer is silent. That time is
+/// limited like the silence of the link.
 pub(super) async fn while_heard<T>(
     link: &impl Link,
     limit: Duration,
@@ -103,7 +115,8 @@ pub(super) async fn while_heard<T>(
 ) -> Option<T> {
     let mut future = pin!(future);
     // Reading the counter locks the connection, which most waits are too short to need.
-    let (mut left, mut excused, mut received) = (limit, MAX_SILENCE, None);
+    let (mut left, mut received) = (limit, None);
+    let mut excused = link.max_silence().unwrap_or_default().max(MAX_SILENCE);
     loop {
         // Keep-alives arrive at least once in this time.
         let wait = left.min(step_of(link) * PROBE_AFTER);

@@ -36,8 +36,8 @@ pub(crate) use current::{Handle, JoinSet, spawn};
 pub(crate) use current::{Instant, Sleep, print_warning, sleep, sleep_until, timeout, timeout_at};
 #[cfg(feature = "iroh")]
 pub(crate) use current::{
-    LookupStream, QuicInstant, bound_sockets, is_dns_error, page_hidden, relay_client, sendable,
-    system_roots, with_sockets,
+    LookupStream, QuicInstant, bound_sockets, is_dns_error, limit_to_one_hop, page_hidden,
+    relay_client, sendable, system_roots, with_sockets, without_public_dns, without_sockets,
 };
 pub(crate) use padded::Padded;
 #[cfg(any(feature = "iroh", feature = "grpc"))]

@@ -34,6 +34,7 @@ pub struct Router {
     /// that they allocate nothing.
     pub(crate) extensions: Extensions,
     pub(crate) peers: Option<ConnectedPeers>,
+    pub(crate) max_silence: Option<std::time::Duration>,
     sizes: SizeLimits,
     /// Set by a server that has several addresses.
     pub(crate) identity: Option<ServerId>,
@@ -145,6 +146,15 @@ impl Router {
             .by_path
             .as_ref()
             .is_some_and(|it| it.fallback.is_some())
+    }
+
+    /// Sets the time for which calls survive a silent client, on iroh and on gRPC. The default is 75 seconds.
+    /// A longer time must also be set on the clients. `IrohServer::max_silence` and a `KeepAlive` that differs
+    /// from that of `GrpcConfig::default` take precedence.
+    #[must_use]
+    pub const fn max_silence(mut self, limit: std::time::Duration) -> Self {
+        self.max_silence = Some(limit);
+        self
     }
 
     /// Sets the limits for messages and metadata with which all transports serve this router.

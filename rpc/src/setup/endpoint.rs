@@ -162,7 +162,14 @@ async fn bind(key: SecretKey, network: &NetworkConfig, sockets: Sockets) -> Resu
             Some((Ipv6Addr::UNSPECIFIED, port).into()),
         ),
     };
-    let builder = with_sockets(network.endpoint().secret_key(key), address, optional)
+    network.check()?;
+    let builder = network.endpoint().secret_key(key);
+    let builder = if network.is_relay_only {
+        Ok(builder)
+    } else {
+        with_sockets(builder, address, optional)
+    };
+    let builder = builder
         .map_err(|error| Status::invalid_argument(format!("cannot open {address}: {error}")))?;
     builder.bind().await.map_err(|error| {
         let why = explain_bind(&error, Some(address));

@@ -151,8 +151,10 @@ impl OverIroh {
             });
         }
         let is_existing = self.endpoint.is_some();
-        let mut network = self.network.clone().unwrap_or_default();
-        network.reach = self.reach.clone().or(network.reach);
+        let network = self.reach.iter().cloned().fold(
+            self.network.clone().unwrap_or_default(),
+            NetworkConfig::reach,
+        );
         let handle = self.open(&network).await?;
         let endpoint = handle.current();
         self.lookups.add_to(&endpoint)?;

@@ -90,6 +90,12 @@ impl Serve {
         self
     }
 
+    /// Sets the time for which calls survive a silent client. See [`Router::max_silence`].
+    pub fn max_silence(mut self, limit: Duration) -> Self {
+        self.router = self.router.max_silence(limit);
+        self
+    }
+
     /// Sets the limits for messages and metadata.
     pub fn limits(mut self, sizes: SizeLimits) -> Self {
         self.router = self.router.limits(sizes);
@@ -181,6 +187,10 @@ impl Serve {
         }
         let peers = self.router.peers.get_or_insert_default().clone();
         self.router.identity = Some(Default::default());
+        #[cfg(feature = "iroh")]
+        if let Some(network) = &self.iroh.network {
+            self.router.max_silence = self.router.max_silence.or_else(|| network.max_silence());
+        }
         let mode = self.mode()?;
         let gates = self
             .migration

@@ -103,6 +103,23 @@ async fn silent_and_dripping_streams_are_reset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_frame_may_wait_behind_other_data() {
+    let limits = Limits {
+        first_frame: Duration::from_secs(2),
+        ..Limits::default()
+    };
+    let server = serve_with(&Seen::default(), limits).await;
+    let (raw, call) = (RawClient::dial(&server).await, request(1, "Missing"));
+    let (mut send, mut recv) = raw.open(&call[..1]).await;
+    for _ in 0..250 {
+        raw.connection.send_datagram(vec![0; 1000].into()).unwrap();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    send.write_all(&call[1..]).await.unwrap();
+    assert_ne!(soon(read_reply(&mut recv)).await, Reply::Reset(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn announced_messages_take_no_memory() {
     if !alone() {
         return;

@@ -7,6 +7,7 @@ mod direct_calls;
 mod drain;
 mod fleet;
 mod limits;
+mod links;
 mod network_changes;
 mod outages;
 mod programs;

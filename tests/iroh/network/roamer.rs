@@ -1,4 +1,6 @@
 //! A client or a server as a process, which the tests run in the lab. It uses the files of a relay if the current folder has them.
+//!
+//! Further settings are the variables `MAX_SILENCE` (seconds), `RELAY_ONLY`, `GRPC` (address) and `FALLBACK` (URL).
 
 use std::{
     env,
@@ -9,7 +11,7 @@ use std::{
 
 use blixard_rpc::{
     Channel, NetworkConfig, Reach, Result, Status, Streaming, connect, serve,
-    transport::iroh::parse_relay,
+    transport::iroh::{LivenessConfig, parse_relay},
 };
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
@@ -19,8 +21,7 @@ mod service;
 
 use service::{Handler, Lasting as _, LastingClient};
 
-const USAGE: &str =
-    "usage: roamer serve KEY-FILE [RELAY..] | last TICKET MILLIS | hang TICKET | watch TICKET";
+const USAGE: &str = "usage: roamer serve KEY-FILE [RELAY..] | last TICKET MILLIS | wait TICKET MILLIS | put TICKET KIB | get TICKET KIB | hang TICKET | watch TICKET";
 
 /// Interval between the messages of a stream, and between small calls, in milliseconds.
 const STEP: u64 = 50;
@@ -40,8 +41,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .relay_token(&token)?
             .relay_ca(&fs::read("relay-ca.pem")?)?;
     }
+    if let Ok(seconds) = env::var("MAX_SILENCE") {
+        network = network.liveness(LivenessConfig {
+            timeout: Duration::from_secs(seconds.parse()?),
+            ..LivenessConfig::default()
+        });
+    }
+    network = network.relay_only(env::var_os("RELAY_ONLY").is_some());
     let dial = async |ticket: &str| -> Result<_> {
-        let client = LastingClient::new(connect(ticket).network(network.clone()).await?);
+        let connecting = env::var("FALLBACK")
+            .into_iter()
+            .fold(connect(ticket), |it, url| it.or(url));
+        let client = LastingClient::new(connecting.network(network.clone()).await?);
         client.echo(Bytes::new(), 0).await?;
         Ok(client)
     };
@@ -50,11 +61,36 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let relays = relays.iter().copied().map(parse_relay);
             let network = network.reach(Reach::Relays(relays.collect::<Result<_>>()?));
             let server = serve(Handler::router()).key_file(key_file).network(network);
+            let server = env::var("GRPC")
+                .into_iter()
+                .fold(server, |it, address| it.grpc(address));
             let server = server.spawn().await?;
             println!("{}", server.ticket());
             std::future::pending().await
         }
         ["last", ticket, millis] => Ok(last(&dial(ticket).await?, millis.parse()?).await?),
+        [direction @ ("put" | "get"), ticket, kib] => {
+            let (client, bytes) = (dial(ticket).await?, kib.parse::<u32>()? * 1024);
+            println!("calling");
+            sleep(Duration::from_secs(3)).await;
+            for _ in 0..2 {
+                let moved = match direction {
+                    "put" => client.take(vec![7; bytes as usize].into()).await,
+                    _ => client.give(bytes).await.map(drop),
+                };
+                println!("{moved:?}");
+            }
+            Ok(())
+        }
+        ["wait", ticket, millis] => {
+            let client = dial(ticket).await?;
+            let announced = async { client.wait(300).await.inspect(|()| println!("calling")) };
+            println!(
+                "{:?}",
+                tokio::try_join!(client.echo(Bytes::new(), millis.parse()?), announced).map(drop)
+            );
+            Ok(())
+        }
         ["hang", ticket] => {
             let ended = dial(ticket).await?.hang().await;
             println!("{ended:?}");

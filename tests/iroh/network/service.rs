@@ -17,6 +17,14 @@ pub(crate) trait Lasting {
     }
     /// Returns `data` after `millis` milliseconds.
     async fn echo(&self, data: Bytes, millis: u64) -> Result<Bytes>;
+    /// Discards `data`.
+    async fn take(&self, _data: Bytes) -> Result<()> {
+        Ok(())
+    }
+    /// Returns this number of bytes.
+    async fn give(&self, bytes: u32) -> Result<Bytes> {
+        Ok(vec![7; bytes as usize].into())
+    }
     /// Counts up to `count`, with one number every `millis` milliseconds.
     async fn count(&self, count: u32, millis: u64) -> Result<Streaming<u32>>;
     /// Returns the sum of `numbers`.

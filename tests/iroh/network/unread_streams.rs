@@ -1,22 +1,19 @@
 //! Streams that nobody reads, next to other calls on their connection.
 
-use std::{
-    env,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{env, time::Duration};
 
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
-    Reach, Streaming,
+    Reach, Status, Streaming,
     link::Limits,
-    transport::iroh::{AcceptConfig, IrohConnection, IrohServer},
+    transport::iroh::{AcceptConfig, FAR_STREAM_WINDOW_BYTES, IrohConnection, IrohServer},
 };
 use bytes::Bytes;
-use tokio::{task::JoinSet, time::sleep};
+use futures_util::future::join_all;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use crate::network::service::{Handler, Lasting as _, LastingClient};
 
@@ -92,7 +89,7 @@ async fn streams_at_the_call_limit_leave_room_for_small_calls() {
     // The next stream waits until one of them has ended.
     let mut next = Box::pin(client.count(1, 1));
     assert!(
-        tokio::time::timeout(Duration::from_millis(200), &mut next)
+        timeout(Duration::from_millis(200), &mut next)
             .await
             .is_err()
     );
@@ -105,29 +102,52 @@ async fn streams_at_the_call_limit_leave_room_for_small_calls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_uploads_leave_room_on_a_far_connection() {
-    let server = blixard_rpc::serve(Handler::router()).bind("127.0.0.1:0");
-    let server = server.spawn().await.unwrap();
+    for message_bytes in [1 << 16, 2 << 20] {
+        assert!(
+            beside_unread_uploads(message_bytes, 1 << 30)
+                .await
+                .is_none()
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_uploads_above_the_limit_fail_and_name_it() {
+    let error = beside_unread_uploads(1 << 16, 1 << 20).await.unwrap();
+    assert!(error.message().contains("max_unread_bytes"), "{error}");
+}
+
+/// Checks other calls once 28 uploads have filled their windows or failed. Returns the first error.
+async fn beside_unread_uploads(message_bytes: usize, limit: usize) -> Option<Status> {
+    let server = blixard_rpc::serve(Handler::router())
+        .iroh_with(move |it| IrohServer::new(it).max_unread_bytes(limit));
+    let server = server.bind("127.0.0.1:0").spawn().await.unwrap();
     // A client with a relay is far, also if the relay is down.
     let relays = vec!["http://127.0.0.1:1".parse().unwrap()];
     let channel = blixard_rpc::connect(server.ticket()).reach(Reach::Relays(relays));
     let client = LastingClient::new(channel.await.unwrap());
-    let (sent, mut uploads) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
-    for _ in 0..12 {
-        let (client, sent) = (client.clone(), Arc::clone(&sent));
-        let chunks = std::iter::repeat_with(move || {
-            sent.fetch_add(1, Ordering::Relaxed);
-            Bytes::from(vec![7; 1 << 16])
+    let (mut uploads, mut filling) = (JoinSet::new(), Vec::new());
+    for _ in 0..28 {
+        let (client, (sender, chunks)) = (client.clone(), Streaming::channel(1));
+        uploads.spawn(async move { client.ignore(chunks).await });
+        filling.push(async move {
+            for _ in 0..FAR_STREAM_WINDOW_BYTES as usize / message_bytes + 1 {
+                let _ = sender.send(Bytes::from(vec![7; message_bytes])).await;
+            }
+            sender
         });
-        uploads.spawn(async move { client.ignore(Streaming::from_iter(chunks)).await });
     }
-    let mut before = usize::MAX;
-    while sent.load(Ordering::Relaxed) != before {
-        before = sent.load(Ordering::Relaxed);
-        sleep(Duration::from_secs(2)).await;
-    }
-    // 64 chunks fill the window of a far stream.
-    assert!(before >= 12 * 60, "{before}");
-    soon(client.echo(Bytes::from(vec![7; 1 << 20]), 0))
+    let _senders = timeout(Duration::from_secs(180), join_all(filling))
         .await
         .unwrap();
+    for bytes in [10, 3 << 20] {
+        timeout(
+            Duration::from_secs(90),
+            client.echo(vec![7; bytes].into(), 0),
+        )
+        .await
+        .unwrap()
+        .unwrap();
+    }
+    uploads.try_join_next().map(|it| it.unwrap().unwrap_err())
 }

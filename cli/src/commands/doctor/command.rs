@@ -56,7 +56,9 @@ async fn examine(session: &Session, target: &TargetArgs, report: Report) -> Resu
             let advice = iroh::key(endpoint.id(), key_file.as_deref(), channel.peer(), report)?;
             iroh::paths(channel.peer(), network, limit, report).await;
             let connection = iroh::handshake(connector, channel.peer(), report).await?;
-            path::examine(&connection, endpoint, channel.peer(), report).await;
+            if !target.relay_only {
+                path::examine(&connection, endpoint, channel.peer(), report).await;
+            }
             advice
         }
         Transport::Grpc(channel) => {

@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use blixard_rpc::{
-    NetworkConfig, Reach, Status,
+    NetworkConfig, Status,
     transport::iroh::{
         ALPN, Endpoint, EndpointAddr, EndpointId, IrohConnection, IrohConnector, IrohPeer,
     },
@@ -13,7 +13,7 @@ use futures_util::{StreamExt as _, stream};
 use iroh::TransportAddr;
 use tokio::time::{Instant, timeout};
 
-use super::report::Report;
+use super::{report::Report, udp};
 use crate::{
     error::{Exit, Result},
     target::path_of,
@@ -57,11 +57,9 @@ pub(super) async fn paths(
     report: Report,
 ) {
     let check = async |path: &TransportAddr| {
-        let (step, name, reach) = match path {
-            TransportAddr::Ip(address) => ("address", address.to_string(), Reach::Direct),
-            TransportAddr::Relay(url) => {
-                ("relay", url.to_string(), Reach::Relays(vec![url.clone()]))
-            }
+        let (step, name) = match path {
+            TransportAddr::Ip(address) => ("address", address.to_string()),
+            TransportAddr::Relay(url) => ("relay", url.to_string()),
             _ => {
                 return report.warn(
                     "address",
@@ -69,15 +67,12 @@ pub(super) async fn paths(
                 );
             }
         };
-        let is_public = Reach::of(peer.address()) == Reach::Internet;
-        // The token is not meant for public relays.
-        let network = if is_public {
-            NetworkConfig::new()
-        } else {
-            network.clone()
+        let alone = EndpointAddr::from_parts(peer.id(), [path.clone()]);
+        let network = network.clone().reach_of(&alone);
+        if network.check().is_err() {
+            return report.ok(step, format!("{name} is not used, because of --relay-only"));
         }
-        .reach(reach);
-        let mut builder = network.endpoint();
+        let mut builder = network.endpoint().clear_address_lookup();
         if path.is_relay() {
             builder = builder.clear_ip_transports();
         }
@@ -116,7 +111,12 @@ async fn problem(
         match timeout(2 * limit, network.check_relay(endpoint, relay)).await {
             // The endpoint needs as long for its own connection to the relay.
             Ok(Ok(())) => limit += began.elapsed(),
-            Ok(Err(status)) => return Some(status.message().to_owned()),
+            Ok(Err(status)) => {
+                return Some(format!(
+                    "{}; streams that met an outage while it failed can pause until it is back",
+                    status.message()
+                ));
+            }
             Err(_) => return Some(
                 "the relay does not answer; check that it runs, and that this machine may reach it"
                     .to_owned(),
@@ -124,10 +124,24 @@ async fn problem(
         }
     }
     let connector = IrohConnector::new(endpoint.clone()).connect_timeout(2 * limit);
-    match timeout(limit, connector.dial(EndpointAddr::from_parts(id, [path.clone()]))).await {
-        Ok(dialled) => dialled.err().filter(|status| !is_other_protocol(status)).map(|status| reason(&status).to_owned()),
-        Err(_) if path.is_relay() => Some("the relay works, but the peer is not connected to it, or is paused; start the server".to_owned()),
-        Err(_) => Some("no answer; the server is down, behind NAT or in another network, or a firewall drops UDP to this port".to_owned()),
+    match timeout(
+        limit,
+        connector.dial(EndpointAddr::from_parts(id, [path.clone()])),
+    )
+    .await
+    {
+        Ok(dialled) => dialled
+            .err()
+            .filter(|status| !is_other_protocol(status))
+            .map(|status| reason(&status).to_owned()),
+        Err(_) if path.is_relay() => Some(
+            "the relay works, but the peer is not connected to it, or is paused; start the server"
+                .to_owned(),
+        ),
+        Err(_) => Some(match path {
+            TransportAddr::Ip(address) => udp::silence(*address).await,
+            _ => "no answer".to_owned(),
+        }),
     }
 }
 

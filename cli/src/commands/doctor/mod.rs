@@ -5,5 +5,6 @@ mod grpc;
 mod iroh;
 mod path;
 mod report;
+mod udp;
 
 pub(crate) use command::Doctor;

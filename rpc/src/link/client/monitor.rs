@@ -34,6 +34,9 @@ const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
 /// Rate of lost packets, per thousand, at which calls are spread over several lanes.
 const LOSSY_PERMILLE: u64 = 2;
 
+/// Mean size of packets below which the path has room. A sender that waits for the path fills its packets.
+const SMALL_PACKET_BYTES: u64 = 800;
+
 /// Time after the last loss until calls use one lane again.
 const SPREAD_TIME: Duration = Duration::from_secs(30);
 
@@ -51,13 +54,13 @@ pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
 /// Monitors the calls of a server to its client. The server itself detects a client that has failed.
 async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
-    let (mut packets, mut last_loss) = (state.link.packets(), None);
+    let (mut packets, mut last_loss) = (traffic(state), None);
     let mut paths = publish_paths(state);
     let broken = loop {
         select! {
             broken = state.link.closed() => break broken,
             () = &mut paths => {}
-            () = busy_interval(state) => spread_over_loss(&lanes, &mut packets, &mut last_loss),
+            () = busy_interval(state) => adapt_to_path(&lanes, &mut packets, &mut last_loss),
         }
     };
     Box::pin(state.on_lost(&broken)).await;
@@ -127,7 +130,7 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
         if silence.has_returned() {
             lanes.replace();
         }
-        if silence.needs_probe() {
+        if silence.needs_probe() && !link.probe() {
             let lane = lanes.get(Priority::Normal);
             lane.outbox
                 .put(Wake::Now, |out| put_ping(out, KEEP_ALIVE_ID));
@@ -150,6 +153,9 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
     let peer = link.peer();
     Status::unavailable(match lost {
         None => format!("{peer} has restarted, and no longer knows the connection"),
+        Some(_) if link.check_path(false) => {
+            format!("cannot reach {peer}: {}", silence::NARROW_PATH)
+        }
         Some(silent) if silent < timeout => format!("{peer} has exited: its port is closed"),
         Some(silent) => format!(
             "no data has arrived from {peer} for {silent:?}: it is down, frozen or unreachable (`LivenessConfig::timeout` sets this limit)"
@@ -173,12 +179,12 @@ async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
 /// Sends pings while calls are in flight, until the server fails to answer one.
 async fn ping<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
-    let mut packets = state.link.packets();
+    let mut packets = traffic(state);
     let (mut last_loss, mut last_ping) = (None, Instant::now());
     loop {
         let acknowledged = state.link.acknowledged();
         busy_interval(state).await;
-        spread_over_loss(lanes, &mut packets, &mut last_loss);
+        adapt_to_path(lanes, &mut packets, &mut last_loss);
         // On a quiet link, an acknowledged keep-alive serves as the ping. Only a server that hangs behind a
         // working connection needs a Ping, and that server has ten timeouts.
         if state.link.keep_alive() > KEEP_ALIVE
@@ -262,18 +268,25 @@ async fn wait_for_pong<L: Link>(
     Some(waited)
 }
 
-/// Spreads calls over several lanes while the path loses packets.
+fn traffic<L: Link>(state: &State<L>) -> (Packets, u64) {
+    (state.link.packets(), state.link.payload_bytes().0)
+}
+
+/// Spreads calls over several lanes while the path loses packets, and reports a path that is not full.
 ///
 /// A lost packet blocks all later data of its stream until it is sent again. With several lanes it blocks only a part of the calls.
-fn spread_over_loss<L: Link>(
+fn adapt_to_path<L: Link>(
     lanes: &Lanes<L>,
-    before: &mut Packets,
+    before: &mut (Packets, u64),
     last_loss: &mut Option<Instant>,
 ) {
-    let now = lanes.state.link.packets();
+    let (now, sent_bytes) = traffic(&lanes.state);
+    let (before, bytes_before) = mem::replace(before, (now, sent_bytes));
     let sent = now.sent.saturating_sub(before.sent);
     let lost = now.lost.saturating_sub(before.lost);
-    *before = now;
+    if (1..sent * SMALL_PACKET_BYTES).contains(&sent_bytes.saturating_sub(bytes_before)) {
+        lanes.state.budget.path_has_room();
+    }
     let spread = if lost >= 2 && lost * 1000 >= sent * LOSSY_PERMILLE {
         *last_loss = Some(Instant::now());
         MAX_LANES

@@ -28,8 +28,8 @@ pub struct Limits {
     /// The server announces this limit, and clients wait before they exceed it. A client that ignores the limit receives
     /// `RESOURCE_EXHAUSTED` at about twice as many calls.
     pub max_calls: u32,
-    /// Maximum time between the opening of a stream and its first complete frame. Up to 75 seconds
-    /// in which the client is silent do not count.
+    /// Maximum time between the opening of a stream and its first complete frame. It begins again while data
+    /// arrives on a slow link. Time in which the client is silent does not count.
     pub first_frame: Duration,
 }
 

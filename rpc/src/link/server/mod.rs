@@ -5,6 +5,7 @@ mod lane;
 mod serve;
 mod state;
 mod stream;
+mod uploads;
 
 pub use calls::{CallCount, Limits};
 pub use serve::serve;

@@ -2,6 +2,8 @@
 
 use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
+use bytes::Bytes;
+
 use super::{
     calls::{CallCount, Limits},
     lane,
@@ -15,14 +17,14 @@ use crate::{
         drain::{Drain, drain_begins},
         io::{Broken, CloseCode, Link, SendHalf, StreamCode},
         lane::Wake,
-        ping::{HELLO_ID, put_pong},
+        ping::{KEEP_ALIVE_ID, put_pong},
         services::Services,
         silence,
         stream::{FrameReader, ReadError},
     },
     platform::{Instant, JoinSet, sleep, sleep_until},
     status::OneLine,
-    wire::{FrameType, Hello, WireError},
+    wire::{FrameType, Header, Hello, WireError},
 };
 
 /// Serves one connection until the peer closes it, or until `drain` signals a shutdown and the calls in flight have ended.
@@ -178,7 +180,9 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
         }
     };
     tracing::debug!(%peer, ?silent, "closing the connection of a client that is silent");
-    let reason = if Some(silent) < state.link.max_silence() {
+    let reason = if state.link.check_path(false) {
+        silence::NARROW_PATH.to_owned()
+    } else if Some(silent) < state.link.max_silence() {
         "the client has exited: its port is closed".to_owned()
     } else {
         format!("nothing came from the client for {silent:?} (`IrohServer::max_silence`)")
@@ -217,10 +221,12 @@ async fn answers<L: Link, D: Dispatch>(state: &State<L, D>, time: Duration) -> b
 /// keep-alives, and shorter than the time for which the new connection waits.
 const DISPLACE_AFTER: Duration = Duration::from_millis(1250);
 
-/// Sends a Pong without a Ping. The client ignores it, but QUIC acknowledges the packet.
+/// Makes the client acknowledge a packet. Clients ignore a Pong with an unknown id.
 fn probe<L: Link, D: Dispatch>(state: &State<L, D>) {
-    if let Some(lane) = state.lanes().first() {
-        lane.put(Wake::Now, |out| put_pong(out, HELLO_ID, None));
+    if !state.link.probe()
+        && let Some(lane) = state.lanes().first()
+    {
+        lane.put(Wake::Now, |out| put_pong(out, KEEP_ALIVE_ID, None));
     }
 }
 
@@ -245,7 +251,7 @@ async fn serve_stream<L: Link, D: Dispatch>(
 ) {
     let mut reader = FrameReader::new(recv, state.budget.clone());
     reader.sizes = state.sizes;
-    let first = silence::while_heard(&state.link, state.limits.first_frame, reader.frame()).await;
+    let first = first_frame(&state, &mut reader).await;
     let error = match first {
         Some(Ok(Some((header, payload)))) => match header.kind {
             FrameType::Request => {
@@ -285,3 +291,34 @@ async fn serve_stream<L: Link, D: Dispatch>(
         ReadError::Wire(error) => state.break_protocol(&error),
     }
 }
+
+/// Reads the first frame of a stream, unless its client stops making progress.
+///
+/// On a slow link, the frame may wait behind streams of a higher priority, or be lost repeatedly. Data on
+/// the rest of the connection therefore counts as progress too.
+async fn first_frame<L: Link, D: Dispatch>(
+    state: &State<L, D>,
+    reader: &mut FrameReader<L::Recv>,
+) -> Option<Result<Option<(Header, Bytes)>, ReadError>> {
+    // Reading the counter locks the connection, and most frames arrive with their stream.
+    if let Poll::Ready(frame) = poll_fn(|cx| Poll::Ready(reader.poll_frame(cx))).await {
+        return Some(frame);
+    }
+    loop {
+        let (own, all) = (reader.partial_bytes(), state.link.payload_bytes().1);
+        let frame =
+            silence::while_heard(&state.link, state.limits.first_frame, reader.frame()).await;
+        if frame.is_some()
+            || reader.partial_bytes() < own + PACKET_BYTES
+                && state.link.payload_bytes().1 < all + PROGRESS_BYTES
+        {
+            return frame;
+        }
+    }
+}
+
+/// Progress on a stream. A client that sends single bytes is not limited by its link.
+const PACKET_BYTES: usize = 1000;
+
+/// Progress on a connection: more than its pings and its probes of the MTU.
+const PROGRESS_BYTES: u64 = 8 * 1024;

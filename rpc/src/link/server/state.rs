@@ -7,7 +7,10 @@ use std::sync::{
 
 use tokio::sync::{Notify, SetOnce};
 
-use super::calls::{CallCount, Calls, Limits};
+use super::{
+    calls::{CallCount, Calls, Limits},
+    uploads::Uploads,
+};
 use crate::{
     admission::Rank,
     call::{Body, Codec, Method, Request},
@@ -52,6 +55,7 @@ pub(super) struct State<L: Link, D> {
     pub(super) sizes: SizeLimits,
     pub(super) budget: Budget,
     pub(super) calls: Calls,
+    pub(super) uploads: Uploads,
     services: Services,
     direction: Mutex<Direction>,
     /// Send queues of the lanes that are open.
@@ -85,6 +89,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             services,
             direction: Mutex::new(direction),
             lanes: Mutex::default(),
+            uploads: Uploads::new(),
             is_draining: AtomicBool::new(false),
             is_drained: AtomicBool::new(false),
             has_lost_responses: AtomicBool::new(false),

@@ -76,6 +76,10 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     };
     reader.is_forwarded = request.method.descriptor().is_none();
     let single = request.method.descriptor().is_some_and(takes_one);
+    let accounts = state.calls.peer_calls.accounts().filter(|_| !single);
+    let upload = accounts.map(|it| state.uploads.add(&state.link, &state.budget, it));
+    reader.upload.clone_from(&upload);
+    let evicted = || OptionFuture::from(upload.as_ref().map(|it| it.evicted.wait()));
     request.body = Body::stream(RecvBody::new(reader, Side::Server, codec, single, ()));
     let deadline = request.deadline;
     let subscribed = request
@@ -95,10 +99,12 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let mut late = pin!(sleep_past(deadline));
     let result = select! {
         result = call => result,
+        Some(status) = evicted() => Err(status.clone()),
         // The client cancelled the call. This drops the handler.
         () = &mut stopped => return,
         () = &mut late => return,
     };
+    let is_answered = result.is_ok();
     let response = async {
         match result {
             Ok(response) => write_response(&mut writer, response).await,
@@ -113,6 +119,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
             () = &mut stopped => {}
             // If the client does not read, the stream of the response is never polled and cannot end at its own deadline.
             () = late => {}
+            Some(_) = evicted(), if is_answered => {}
         }
     };
     select! {

@@ -106,6 +106,7 @@ impl<R: RecvHalf> RecvBody<R> {
             self.reader.stop(StreamCode::Protocol);
         }
         self.ended = true;
+        self.reader.upload.iter().for_each(|it| it.end());
         Poll::Ready(end)
     }
 
@@ -216,11 +217,23 @@ pub(crate) fn broken_status(side: Side, broken: &Broken) -> Status {
     match (side, broken) {
         (Side::Server, Broken::Stream(_)) => Status::cancelled("the client cancelled the call"),
         (Side::Client, Broken::Stream(code)) => Status::unavailable(format!(
-            "the server ended the call's stream with code {code}"
+            "the server ended the call's stream with code {code}{}",
+            cause_of(*code)
         )),
         (_, broken) => Status::unavailable(broken.to_string()),
     }
     .with_source(broken.clone())
+}
+
+/// Returns the limits for which a server ends a stream with this code.
+const fn cause_of(code: u64) -> &'static str {
+    if code == StreamCode::Protocol as u64 {
+        ": its first frame was malformed, or did not arrive in time (`Limits::first_frame`)"
+    } else if code == StreamCode::Cancelled as u64 {
+        ": the deadline has passed, the server shuts down, or too much data was unread (`IrohServer::max_unread_bytes`)"
+    } else {
+        ""
+    }
 }
 
 #[cfg(test)]

@@ -3,8 +3,10 @@
 mod body;
 mod reader;
 mod requeue;
+mod upload;
 mod writer;
 
 pub(super) use body::{RecvBody, Side, broken_status, read_status, wire_status};
 pub(super) use reader::{FrameReader, ReadError};
+pub(super) use upload::Upload;
 pub(super) use writer::{CallWriter, WriteError, put_frame, set_priority};

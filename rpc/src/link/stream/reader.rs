@@ -6,12 +6,14 @@ use std::{
     future::poll_fn,
     mem::{self, ManuallyDrop},
     pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
 use bytes::{Buf, Bytes};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::upload::Upload;
 use crate::size_limits::SizeLimits;
 use crate::{
     admission::{Charge, Exceeded},
@@ -54,6 +56,7 @@ pub(crate) struct FrameReader<R> {
     pub(crate) sizes: SizeLimits,
     /// Whether large payloads count in the limit of the server until they are dropped.
     pub(crate) is_forwarded: bool,
+    pub(crate) upload: Option<Arc<Upload>>,
 }
 
 #[derive(Default)]
@@ -97,6 +100,7 @@ impl From<WireError> for ReadError {
 
 impl<R: RecvHalf> FrameReader<R> {
     pub(crate) fn new(half: R, budget: Budget) -> Self {
+        budget.readers().fetch_add(1, Relaxed);
         Self {
             half,
             chunks: VecDeque::new(),
@@ -111,6 +115,7 @@ impl<R: RecvHalf> FrameReader<R> {
             ended: false,
             sizes: SizeLimits::new(),
             is_forwarded: false,
+            upload: None,
         }
     }
 
@@ -225,6 +230,11 @@ impl<R: RecvHalf> FrameReader<R> {
         Ok(Some(read))
     }
 
+    /// Returns the bytes that have arrived of an incomplete payload.
+    pub(crate) const fn partial_bytes(&self) -> usize {
+        self.counted_bytes
+    }
+
     /// Asks the peer to stop sending.
     pub(crate) fn stop(&mut self, code: StreamCode) {
         self.half.stop(code);
@@ -251,7 +261,11 @@ impl<R: RecvHalf> FrameReader<R> {
         }
         // Empty chunks own nothing, but dropping each costs a call. Filled chunks are taken out below, or dropped after an error.
         let mut chunks = ManuallyDrop::new([const { Bytes::new() }; CHUNKS]);
-        let count = match ready!(self.half.poll_read(cx, &mut *chunks)) {
+        let read = match &self.upload {
+            Some(upload) => upload.poll(cx, |cx| self.half.poll_read(cx, &mut *chunks)),
+            None => self.half.poll_read(cx, &mut *chunks),
+        };
+        let count = match ready!(read) {
             Ok(count) => count,
             Err(broken) => {
                 drop(ManuallyDrop::into_inner(chunks));
@@ -261,6 +275,9 @@ impl<R: RecvHalf> FrameReader<R> {
         if count == 0 {
             self.ended = true;
         }
+        self.budget
+            .read_bytes()
+            .fetch_add(chunks[..count].iter().map(Bytes::len).sum(), Relaxed);
         let filled = chunks.iter_mut().take(count).map(mem::take);
         self.chunks.extend(filled.filter(|chunk| !chunk.is_empty()));
         Poll::Ready(Ok(()))
@@ -317,6 +334,8 @@ impl<R: RecvHalf> FrameReader<R> {
 
 impl<R> Drop for FrameReader<R> {
     fn drop(&mut self) {
+        self.budget.readers().fetch_sub(1, Relaxed);
+        self.upload.iter().for_each(|it| it.end());
         self.budget.sub(self.counted_bytes);
     }
 }

@@ -44,6 +44,8 @@ pub(crate) struct CallWriter<S: SendHalf> {
     permit: Option<OwnedSemaphorePermit>,
     /// Whether a part of the data was written.
     has_written: bool,
+    /// Whether the body is a stream of messages.
+    is_stream: bool,
     /// Set when the server had no room for the unread response.
     exceeded: Option<Exceeded>,
     finished: bool,
@@ -78,6 +80,7 @@ impl<S: SendHalf> CallWriter<S> {
             counted_bytes: 0,
             permit: None,
             has_written: false,
+            is_stream: false,
             exceeded: None,
             finished: false,
             sizes: SizeLimits::new(),
@@ -161,10 +164,10 @@ impl<S: SendHalf> CallWriter<S> {
                 tokio::select! {
                     biased;
                     written = &mut write => written?,
-                    stalled = self.budget.stalled() => {
+                    stalled = self.budget.stalled(self.is_stream) => {
                         // The peer may never read this stream. Other large messages must not wait for that.
                         self.permit = None;
-                        _stalled = Some(stalled);
+                        _stalled = stalled;
                         // The message counts as unread until the peer continues to read.
                         match self.budget.charge_unread(self.counted_bytes) {
                             Ok(_charge) => write.await?,
@@ -202,6 +205,7 @@ impl<S: SendHalf> CallWriter<S> {
             }
             return Ok(body.take_trailers());
         }
+        self.is_stream = true;
         loop {
             // Wait for one message, then take all messages that are ready with it.
             let mut next = match poll_fn(|cx| Poll::Ready(body.poll_batch(cx))).await {

@@ -8,8 +8,8 @@ mod time;
 
 #[cfg(feature = "iroh")]
 pub(crate) use network::{
-    LookupStream, QuicInstant, bound_sockets, is_dns_error, page_hidden, relay_client, sendable,
-    system_roots, with_sockets,
+    LookupStream, QuicInstant, bound_sockets, is_dns_error, limit_to_one_hop, page_hidden,
+    relay_client, sendable, system_roots, with_sockets, without_public_dns, without_sockets,
 };
 #[cfg(feature = "iroh")]
 pub use page::Signals;

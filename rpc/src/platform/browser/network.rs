@@ -64,3 +64,15 @@ pub(crate) async fn page_hidden() {
     });
     HIDDEN.notified().await;
 }
+
+pub(crate) const fn without_sockets(builder: Builder) -> Builder {
+    builder
+}
+
+pub(crate) const fn without_public_dns(builder: Builder) -> Builder {
+    builder
+}
+
+pub(crate) fn limit_to_one_hop(_: &std::net::UdpSocket) -> std::io::Result<()> {
+    Err(std::io::ErrorKind::Unsupported.into())
+}

@@ -12,8 +12,8 @@ pub(crate) use tokio::{runtime::Handle, spawn, task::JoinSet};
 
 #[cfg(feature = "iroh")]
 pub(crate) use network::{
-    LookupStream, QuicInstant, bound_sockets, is_dns_error, page_hidden, relay_client, sendable,
-    system_roots, with_sockets,
+    LookupStream, QuicInstant, bound_sockets, is_dns_error, limit_to_one_hop, page_hidden,
+    relay_client, sendable, system_roots, with_sockets, without_public_dns, without_sockets,
 };
 pub(crate) use process::{print_warning, random_seed};
 #[cfg(any(feature = "iroh", feature = "grpc"))]

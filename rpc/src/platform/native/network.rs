@@ -1,6 +1,9 @@
 //! The parts of iroh that need an operating system: UDP sockets, DNS and root certificates.
 
-use std::net::SocketAddr;
+use std::{
+    io,
+    net::{IpAddr, SocketAddr, UdpSocket},
+};
 
 use iroh::{
     Endpoint, RelayUrl, SecretKey,
@@ -62,4 +65,25 @@ pub(crate) const fn is_dns_error(error: &DialError) -> bool {
 /// Never completes, because there is no page.
 pub(crate) async fn page_hidden() {
     std::future::pending().await
+}
+
+pub(crate) fn without_sockets(builder: Builder) -> Builder {
+    builder.clear_ip_transports()
+}
+
+pub(crate) fn without_public_dns(builder: Builder) -> Builder {
+    builder.dns_resolver(
+        iroh::dns::DnsResolver::builder()
+            .with_system_defaults()
+            .disable_fallback()
+            .build(),
+    )
+}
+
+/// Makes the first router discard the packets of a socket.
+pub(crate) fn limit_to_one_hop(socket: &UdpSocket) -> io::Result<()> {
+    match socket.local_addr()?.ip().to_canonical() {
+        IpAddr::V4(_) => socket.set_ttl(1),
+        IpAddr::V6(_) => socket2::SockRef::from(socket).set_unicast_hops_v6(1),
+    }
 }

@@ -85,6 +85,7 @@ pub(super) struct End {
     acknowledgements: u64,
     silence: Duration,
     keep_alive: Option<Duration>,
+    timeout: Option<Duration>,
 }
 
 /// One direction of a stream.
@@ -146,6 +147,14 @@ impl Socket {
 
     pub(crate) fn set_keep_alive(&self, interval: Duration) {
         self.lock().ends[self.side].keep_alive = Some(interval);
+    }
+
+    pub(crate) fn set_timeout(&self, timeout: Duration) {
+        self.lock().ends[self.side].timeout = Some(timeout);
+    }
+
+    pub(crate) fn silence(&self) -> Duration {
+        self.lock().ends[self.side].silence
     }
 
     pub(crate) fn set_window(&self, bytes: usize) {
@@ -383,15 +392,12 @@ impl Socket {
 
     /// Sends a keep-alive, which also carries the held frames, and checks the idle timeout.
     pub(super) fn tick(self) {
-        let limit = match self.wire.protocol {
-            Protocol::Quic => QUIC_TIMEOUT,
-            Protocol::Tcp => TCP_TIMEOUT,
-        };
         let mut state = self.lock();
         let end = &mut state.ends[self.side];
         let interval = end.keep_alive.unwrap_or(KEEP_ALIVE);
         end.silence += interval;
-        let is_over = end.silence > limit + interval || end.ended.is_some();
+        let is_over = end.silence > end.timeout.unwrap_or(TIMEOUT).saturating_add(interval)
+            || end.ended.is_some();
         drop(state);
         if is_over {
             self.end(Ended::TimedOut);
@@ -496,5 +502,4 @@ pub(super) const TCP_STREAM: u64 = 0;
 
 /// These times are those that the transports set on real connections.
 const KEEP_ALIVE: Duration = Duration::from_millis(1100);
-const QUIC_TIMEOUT: Duration = Duration::from_secs(75);
-const TCP_TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(75);

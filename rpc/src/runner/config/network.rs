@@ -28,6 +28,20 @@ pub(super) fn network(section: &mut Section<'_>) -> NetworkConfig {
     });
     let congestion = section.parsed("congestion", r#""auto", "cubic", "bbr" or "bbr3""#);
     let network = network.congestion(congestion.unwrap_or_default());
+    let network = network
+        .relay_only(
+            section
+                .parsed("relay_only", "true or false")
+                .unwrap_or(false),
+        )
+        .public_dns(
+            section
+                .parsed("public_dns", "true or false")
+                .unwrap_or(true),
+        );
+    if network.check().is_err() {
+        section.wrong("relay_only", "it needs `relays`");
+    }
     let or = LivenessConfig::default();
     match (
         section.duration("ping_interval"),

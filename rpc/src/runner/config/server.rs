@@ -22,9 +22,11 @@ use crate::transport::iroh::{NetworkConfig, Reach};
 /// relays = ["https://relay.example.org"]  # or "n0" or "none"
 /// relay_ca_file = "relay-ca.pem"          # in addition to the authorities of the system
 /// relay_token_file = "relay-token"
+/// relay_only = false                      # true opens no UDP socket
+/// public_dns = true                       # if the name servers of the system fail
 /// congestion = "auto"                     # or "cubic", "bbr" or "bbr3"
 /// ping_interval = "1s"
-/// max_silence = "75s"                     # then the connection to a silent peer is closed
+/// max_silence = "75s"                     # of a peer, also over gRPC
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]

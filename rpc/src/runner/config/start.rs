@@ -31,6 +31,12 @@ impl super::server::ServerConfig {
         if self.limits != SizeLimits::new() {
             router = router.limits(self.limits);
         }
+        #[cfg(feature = "iroh")]
+        let router = self
+            .network
+            .max_silence()
+            .into_iter()
+            .fold(router, Router::max_silence);
         let config = &self.runner;
         let runner = config.checked(router)?;
         #[cfg(feature = "iroh")]
@@ -158,7 +164,7 @@ impl IrohSettings {
             .endpoint()
             .secret_key(key)
             .alpns(vec![ALPN.to_vec()]);
-        let Some(address) = self.bind else {
+        let Some(address) = self.bind.filter(|_| !network.is_relay_only) else {
             return Ok(builder);
         };
         let bound = builder.clear_ip_transports().bind_addr(address);
@@ -221,7 +227,8 @@ impl GrpcLimits {
     #[must_use]
     pub fn config(&self) -> GrpcConfig {
         let or = GrpcConfig::default();
-        let keep_alive = or.keep_alive.unwrap_or_default();
+        let is_set = self.keep_alive.or(self.keep_alive_timeout).is_some();
+        let keep_alive = or.keep_alive.filter(|_| !is_set).unwrap_or_default();
         GrpcConfig {
             max_connections: self.max_connections.unwrap_or(or.max_connections),
             max_connections_per_address: self

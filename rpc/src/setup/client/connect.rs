@@ -241,7 +241,14 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Sets when a silent server counts as lost on iroh.
+    /// Sets the time for which calls survive a silent server, on both transports. The default is 75 seconds.
+    /// A longer time must also be [set on the server](super::super::Serve::max_silence).
+    pub fn max_silence(mut self, limit: std::time::Duration) -> Self {
+        self.settings.max_silence = Some(limit);
+        self
+    }
+
+    /// Sets the interval of the pings on iroh, together with [`max_silence`](Self::max_silence).
     #[cfg(feature = "iroh")]
     pub fn liveness(mut self, liveness: LivenessConfig) -> Self {
         self.settings.liveness = Some(liveness);

@@ -35,6 +35,7 @@ pub(super) struct Settings {
     pub(super) other: Option<Fallback>,
     pub(super) is_lazy: bool,
     pub(super) sizes: SizeLimits,
+    pub(super) max_silence: Option<std::time::Duration>,
     pub(super) pool: Option<PoolConfig>,
     pub(super) login: Option<Hook<Channel>>,
     /// The host that connects, in a simulation.
@@ -211,7 +212,11 @@ impl Settings {
                 "{peer} cannot call the offered services over gRPC; connect with its ticket"
             ));
         }
-        let connector = self.grpc.clone().unwrap_or_default();
+        #[cfg(feature = "iroh")]
+        let limit = self.liveness().map(|it| it.timeout);
+        #[cfg(not(feature = "iroh"))]
+        let limit = self.max_silence;
+        let connector = self.grpc.clone().unwrap_or_default().or_max_silence(limit);
         #[cfg(feature = "testing")]
         let connector = connector.on_host(self.process.clone());
         #[cfg(feature = "grpc-tls")]
@@ -228,6 +233,16 @@ impl Settings {
 
 #[cfg(feature = "iroh")]
 impl Settings {
+    fn liveness(&self) -> Option<LivenessConfig> {
+        let set = self.liveness.or_else(|| self.network.as_ref()?.liveness);
+        self.max_silence
+            .map(|timeout| LivenessConfig {
+                timeout,
+                ..set.unwrap_or_default()
+            })
+            .or(set)
+    }
+
     /// Returns the channel of a server that calls itself.
     pub(super) fn in_memory(&self, peer: &IrohPeer) -> Option<Channel> {
         let (Some(server), None, Identity::New) = (&self.server, &self.endpoint, &self.identity)
@@ -256,7 +271,7 @@ impl Settings {
         let is_default = self.other.is_none()
             && self.pool.is_none()
             && self.login.is_none()
-            && self.liveness.is_none()
+            && self.liveness().is_none()
             && !self.has_offer();
         self.server.as_ref().filter(|_| is_default)
     }
@@ -300,9 +315,12 @@ impl Settings {
             }
             (None, None, identity, reach) => {
                 let mut network = self.network.clone().unwrap_or_default();
-                let reach = reach.clone().or(network.reach);
-                network.reach = reach.or_else(|| Some(self.reach_of(peers)));
-                network.liveness = self.liveness.or(network.liveness);
+                if let Some(reach) = reach {
+                    network = network.reach(reach.clone());
+                } else if network.reach.is_none() {
+                    network = network.reach_of_tickets(self.reach_of(peers));
+                }
+                network.liveness = self.liveness();
                 let endpoint = bind_client(identity.key()?, &network, &self.lookups).await?;
                 Dialler::Iroh(IrohConnector::with_handle(endpoint).network(network))
             }
@@ -314,14 +332,14 @@ impl Settings {
         Ok(match dialler {
             Dialler::Iroh(connector) => {
                 let connector = self
-                    .liveness
+                    .liveness()
                     .into_iter()
                     .fold(connector, IrohConnector::liveness);
                 Dialler::Iroh(offer.into_iter().fold(connector, IrohConnector::with_offer))
             }
             #[cfg(feature = "testing")]
             Dialler::Simulated(it) => Dialler::Simulated(SimulatedConnector {
-                liveness: self.liveness.unwrap_or(it.liveness),
+                liveness: self.liveness().unwrap_or(it.liveness),
                 offer,
                 ..it
             }),

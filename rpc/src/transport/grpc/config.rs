@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{method::MAX_MESSAGE_BYTES, wire::limits::MAX_METADATA_BYTES};
+use crate::{link::MAX_SILENCE, method::MAX_MESSAGE_BYTES, wire::limits::MAX_METADATA_BYTES};
 
 /// Flow-control window of a stream: maximum number of unread bytes that a peer may send on one stream.
 ///
@@ -118,7 +118,7 @@ impl Default for GrpcConfig {
     /// - 1024 handshakes, of which 256 per address, with a time limit of 10 seconds
     /// - 65,536 calls, of which 4096 per connection
     /// - requests of 10 MiB, and 1000 MiB for all incomplete requests together
-    /// - a keep-alive ping after 20 seconds of silence
+    /// - a keep-alive ping after 20 seconds of silence, whose timeout is [`Router::max_silence`](crate::Router::max_silence)
     fn default() -> Self {
         Self {
             max_connections: 16_384,
@@ -131,7 +131,7 @@ impl Default for GrpcConfig {
             max_calls_per_connection: MAX_CALLS_PER_CONNECTION,
             max_message_bytes: MAX_MESSAGE_BYTES,
             max_inbound_bytes: MAX_INBOUND_BYTES,
-            keep_alive: Some(KeepAlive::default()),
+            keep_alive: Some(KeepAlive::within(MAX_SILENCE)),
         }
     }
 }
@@ -143,6 +143,22 @@ pub struct KeepAlive {
     pub interval: Duration,
     /// Time limit for the response to a ping.
     pub timeout: Duration,
+}
+
+impl KeepAlive {
+    /// Returns the settings with which a paused peer survives `max_silence`.
+    #[must_use]
+    pub fn within(max_silence: Duration) -> Self {
+        Self {
+            interval: Self::default().interval.min(max_silence),
+            timeout: max_silence,
+        }
+    }
+
+    /// Returns the limit of silence. A longer timeout of the pings raises its default.
+    pub(super) fn limit(pings: Option<Self>, max_silence: Option<Duration>) -> Duration {
+        max_silence.unwrap_or_else(|| pings.map_or(MAX_SILENCE, |it| it.timeout.max(MAX_SILENCE)))
+    }
 }
 
 impl Default for KeepAlive {

@@ -140,7 +140,13 @@ pub fn serve(router: Router, chunks: Vec<Bytes>, max_message_bytes: usize) -> Ve
     block_on(async {
         if let Ok(opened) = open_http2(&shared, wire).await {
             let peer = Peer::Address(SocketAddr::from(([127, 0, 0, 1], 1)));
-            serve_http2(&shared, opened, peer, crate::call::HttpCaller::default()).await;
+            serve_http2(
+                &shared,
+                opened,
+                peer,
+                (crate::call::HttpCaller::default(), None),
+            )
+            .await;
         }
     });
     let sent = sent.lock().unwrap_or_else(PoisonError::into_inner);

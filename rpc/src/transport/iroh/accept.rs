@@ -21,7 +21,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    config::{ALPN, FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN},
+    config::{ALPN, FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN, ROAMING_TIMEOUT},
     congestion::Distance,
     duplex::Served,
     link::IrohLink,
@@ -122,13 +122,14 @@ impl IrohServer {
             unread_bytes: Quota::new(MAX_UNREAD_BYTES, MIN_RESERVE_BYTES),
         });
         let services = Services::new(router.services());
+        let max_silence = router.max_silence;
         Self(Arc::new(Inner {
             router: Arc::new(router.with_shutdown(admission.shutdown())),
             services,
             admission,
             waiting: PendingConnections::new(config.max_handshakes),
             config,
-            max_silence: None,
+            max_silence,
             network: None,
             others: Vec::new(),
             peaks: Arc::default(),
@@ -194,7 +195,8 @@ impl IrohServer {
     }
 
     /// Sets the maximum number of bytes of responses that their clients do not read, over all connections. A response counts if its client
-    /// has read nothing for one second. Responses that exceed the limit are cancelled. The default is
+    /// has read nothing for one second. Requests that handlers do not read count from 48 MiB on each connection.
+    /// Calls that exceed the limit are cancelled. The default is
     /// [`MAX_UNREAD_BYTES`].
     ///
     /// # Panics
@@ -248,13 +250,35 @@ impl IrohServer {
         let others = self.0.others.iter().map(|(alpn, _)| alpn.clone());
         let alpns: Vec<_> = std::iter::once(ALPN.to_vec()).chain(others).collect();
         endpoint.set_alpns(alpns.clone());
-        let far = self.0.network.as_ref().map(|network| {
-            let config = endpoint.create_server_config_builder(alpns);
-            let transport = network.transport(Distance::Far, network.keep_alive());
-            Arc::new(config.set_transport_config(transport).build())
+        let settings = self.0.network.clone().map(|mut network| {
+            if let Some(limit) = self
+                .0
+                .max_silence
+                .filter(|it| Some(*it) > network.max_silence().max(Some(ROAMING_TIMEOUT)))
+            {
+                network.liveness.get_or_insert_default().timeout = limit;
+            }
+            let of = |distance| {
+                let config = endpoint.create_server_config_builder(alpns.clone());
+                Arc::new(
+                    config
+                        .set_transport_config(network.transport(distance, network.keep_alive()))
+                        .build(),
+                )
+            };
+            // Near clients keep the settings of the endpoint, unless these would end a silence too early.
+            [
+                (self.0.max_silence > Some(ROAMING_TIMEOUT)).then(|| of(Distance::Near)),
+                Some(of(Distance::Far)),
+            ]
         });
         let drained = Arc::new(Notify::new());
-        let accepting = accept_loop(self.clone(), endpoint.clone(), far, Arc::clone(&drained));
+        let accepting = accept_loop(
+            self.clone(),
+            endpoint.clone(),
+            settings.unwrap_or_default(),
+            Arc::clone(&drained),
+        );
         ServerHandle {
             server: self,
             endpoint,
@@ -649,11 +673,11 @@ impl ServerHandle {
     }
 }
 
-/// Accepts connections. `far` contains the settings for clients that ask for those of a far connection.
+/// Accepts connections. `settings` replace those of the endpoint for near and for far clients.
 async fn accept_loop(
     server: IrohServer,
     endpoint: Endpoint,
-    far: Option<Arc<ServerConfig>>,
+    settings: [Option<Arc<ServerConfig>>; 2],
     drained: Arc<Notify>,
 ) {
     let (mut handshakes, mut turns) = (JoinSet::new(), Turns::<Incoming>::default());
@@ -692,7 +716,8 @@ async fn accept_loop(
         while handshakes.len() < server.0.config.max_handshakes.max(1)
             && let Some((turn, incoming)) = turns.next(now)
         {
-            handshakes.spawn(handshake(server.clone(), incoming, far.clone()).map(move |()| turn));
+            handshakes
+                .spawn(handshake(server.clone(), incoming, settings.clone()).map(move |()| turn));
         }
     }
 }
@@ -703,11 +728,15 @@ fn offers(incoming: &Incoming, wanted: &[u8]) -> bool {
     alpns.any(|alpn| alpn == wanted)
 }
 
-async fn handshake(server: IrohServer, incoming: Incoming, far: Option<Arc<ServerConfig>>) {
+async fn handshake(
+    server: IrohServer,
+    incoming: Incoming,
+    [near, far]: [Option<Arc<ServerConfig>>; 2],
+) {
     let from = incoming.remote_addr();
     let connected = async {
-        let mut accepting = match far.filter(|_| offers(&incoming, FAR_ALPN)) {
-            Some(far) => incoming.accept_with(far)?,
+        let mut accepting = match far.filter(|_| offers(&incoming, FAR_ALPN)).or(near) {
+            Some(settings) => incoming.accept_with(settings)?,
             None => incoming.accept()?,
         };
         if server.0.others.is_empty() {

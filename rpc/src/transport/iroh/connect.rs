@@ -10,12 +10,12 @@ use iroh::{
 
 use super::{
     accept::IrohServer,
-    config::{FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN},
+    config::{FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN, ROAMING_TIMEOUT},
     congestion::Distance,
     error::{explain_dial, is_refusal, is_violation},
     handle::{Dial, EndpointHandle},
     link::IrohLink,
-    network::NetworkConfig,
+    network::{NO_RELAY, NetworkConfig},
     peer::IrohPeer,
     port::{is_local, is_own, is_refused},
     quic::Quic as _,
@@ -132,11 +132,17 @@ impl IrohConnector {
         let unreachable = |why| {
             Status::unavailable(format!("cannot reach {}: {why}", address.id)).with_not_accepted()
         };
+        let address = &self.network.iter().fold(address.clone(), |it, network| {
+            network.without_known_tokens(it)
+        });
         let mut relays: Vec<_> = address.relay_urls().cloned().collect();
         if relays.is_empty() {
             relays.extend(self.network.iter().flat_map(|it| it.relays().to_vec()));
         }
         let is_direct = relays.is_empty() && !address.is_empty();
+        if self.network.as_ref().is_some_and(|it| it.is_relay_only) && is_direct {
+            return Err(unreachable(NO_RELAY.to_owned()));
+        }
         // QUIC repeats a handshake at ever longer intervals. Further handshakes keep the gaps at two
         // seconds. They are on the heap, because the task of a pooled connection would keep their memory.
         let delays = (0..).map(|number| CONNECT_TIMEOUT * number);
@@ -227,13 +233,14 @@ impl IrohConnector {
         ];
         let options = ConnectOptions::new()
             .with_additional_alpns(alpns.into_iter().flatten().map(Vec::from).collect());
-        let options = match self
-            .network
-            .as_ref()
-            .filter(|_| is_far || keep_alive > KEEP_ALIVE)
-        {
+        let options = match self.network.as_ref().filter(|_| {
+            is_far || keep_alive > KEEP_ALIVE || self.liveness.timeout > ROAMING_TIMEOUT
+        }) {
             Some(network) => options.with_transport_config(
-                network.transport(distance, KEEP_ALIVE.max(keep_alive - KEEP_ALIVE_LEAD)),
+                network
+                    .clone()
+                    .liveness(self.liveness)
+                    .transport(distance, KEEP_ALIVE.max(keep_alive - KEEP_ALIVE_LEAD)),
             ),
             None => options,
         };

@@ -3,7 +3,11 @@
 use std::{
     collections::HashMap,
     mem,
-    sync::{Arc, Mutex},
+    net::Ipv4Addr,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -14,7 +18,7 @@ use iroh::{
 use tokio::sync::mpsc;
 
 use super::{config::ALPN, congestion::Distance, error::is_refusal};
-use crate::platform::{Instant, lock, random_u64, sleep, sleep_until, spawn};
+use crate::platform::{Instant, bound_sockets, lock, random_u64, sleep, sleep_until, spawn};
 
 /// Handle of an endpoint that belongs either to the user or to this crate.
 #[derive(Clone, Debug)]
@@ -36,6 +40,7 @@ pub(super) struct Dial {
 #[derive(Debug)]
 struct Shared {
     endpoint: Mutex<Endpoint>,
+    is_punching: AtomicBool,
     successors: Mutex<Vec<(Connection, Distance)>>,
     /// The hubs that have deferred this agent, how often, and until when.
     deferrals: Mutex<HashMap<EndpointId, (u32, Instant)>>,
@@ -47,6 +52,7 @@ impl EndpointHandle {
         Self {
             shared: Arc::new(Shared {
                 endpoint: endpoint.into(),
+                is_punching: false.into(),
                 successors: Mutex::default(),
                 deferrals: Mutex::default(),
             }),
@@ -121,6 +127,27 @@ impl EndpointHandle {
         result
     }
 
+    /// Makes iroh try direct paths now. It has no function for that, but does it for each new own address.
+    pub(super) fn punch_holes(&self) {
+        let (endpoint, shared) = (self.current(), Arc::clone(&self.shared));
+        let Some(port) = bound_sockets(&endpoint).first().map(|it| it.port()) else {
+            return;
+        };
+        if shared.is_punching.swap(true, Relaxed) {
+            return;
+        }
+        spawn(async move {
+            // No packet to this address leaves a host, and programs do not announce it themselves.
+            let address = (Ipv4Addr::new(127, 255, 255, 254), port).into();
+            endpoint.add_external_addr(address).await;
+            sleep(PUNCH_INTERVAL / 20).await;
+            endpoint.remove_external_addr(&address).await;
+            drop(endpoint);
+            sleep(PUNCH_INTERVAL).await;
+            shared.is_punching.store(false, Relaxed);
+        });
+    }
+
     pub(super) fn is_deferred_by(&self, peer: EndpointId) -> bool {
         lock(&self.shared.deferrals)
             .get(&peer)
@@ -157,6 +184,9 @@ impl Drop for LastHandle {
         }
     }
 }
+
+/// An attempt of iroh sends probes for longer than this.
+const PUNCH_INTERVAL: Duration = Duration::from_secs(5);
 
 const SUCCESSOR_TIME: Duration = Duration::from_secs(2);
 

@@ -4,7 +4,7 @@ use std::{
     future::{Future, pending},
     net::SocketAddr,
     pin::pin,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock},
     task::{Context, Poll},
     time::Duration,
 };
@@ -27,6 +27,7 @@ use super::{
     congestion::Distance,
     error::is_answer,
     handle::{Dial, EndpointHandle},
+    paths::Reminders,
     port,
     quic::{Quic, explain_end},
 };
@@ -38,7 +39,7 @@ use crate::{
         SendHalf, StreamCode,
     },
     peers::Traffic,
-    platform::{Handle, IS_BROWSER, Instant, page_hidden, sleep, spawn, timeout},
+    platform::{Handle, IS_BROWSER, Instant, lock, page_hidden, sleep, spawn, timeout},
 };
 
 /// Time for which the endpoint of a closed connection is kept alive, so that the close frame is sent.
@@ -49,6 +50,9 @@ const MAX_UNI_STREAMS: u32 = 16_384;
 
 /// Maximum number of silent clients whose ports this process checks at the same time.
 const MAX_CLIENT_CHECKS: usize = 64;
+
+/// Bytes of each packet that are not frames: flags, connection id, number and authentication tag.
+const MIN_HEADER_BYTES: u64 = 1 + 8 + 1 + 16;
 
 /// QUIC connection of an iroh endpoint.
 #[derive(Clone, Debug)]
@@ -73,7 +77,9 @@ pub struct IrohLink {
 struct Shared {
     /// Receive windows of the forward and the reverse calls. The connection has their sum, so that
     /// neither direction can block the other.
-    windows: Mutex<[u32; 2]>,
+    /// The third part is the room for further unread uploads, and the fourth has a byte for each probe.
+    windows: Mutex<[u64; 4]>,
+    reminders: Mutex<Reminders>,
     /// Reason with which this side has closed the connection.
     closed_for: OnceLock<String>,
     /// Settings with which this side has dialled.
@@ -83,7 +89,8 @@ struct Shared {
 impl Default for Shared {
     fn default() -> Self {
         Self {
-            windows: Mutex::new([CONNECTION_WINDOW_BYTES, 0]),
+            windows: Mutex::new([CONNECTION_WINDOW_BYTES.into(), 0, 0, 0]),
+            reminders: Mutex::default(),
             closed_for: OnceLock::new(),
             dialled: None,
         }
@@ -156,6 +163,13 @@ impl IrohLink {
             TransportAddr::Ip(address) => Some((*address, path.rtt())),
             _ => None,
         })
+    }
+
+    fn set_window(&self, part: usize, bytes: usize) {
+        let mut windows = lock(&self.shared.windows);
+        windows[part] = bytes as u64;
+        self.connection
+            .set_receive_window(VarInt::from_u64(windows.iter().sum()).unwrap_or(VarInt::MAX));
     }
 
     /// Returns the underlying connection, with its paths, round-trip times and counters.
@@ -247,13 +261,37 @@ impl Link for IrohLink {
         if serves {
             // A far caller may not make this side hold more bytes than a near one.
             bytes = bytes.min(MAX_UNREAD_STREAMS * STREAM_WINDOW_BYTES as usize);
+        } else {
+            // QUIC announces room only when an eighth of the window is free.
+            bytes = bytes.saturating_add(bytes / 7);
         }
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let windows = self.shared.windows.lock();
-        let mut windows = windows.unwrap_or_else(PoisonError::into_inner);
-        windows[usize::from(self.is_reversed)] = bytes.saturating_add(CONNECTION_WINDOW_BYTES);
-        let window = windows[0].saturating_add(windows[1]);
-        self.connection.set_receive_window(VarInt::from_u32(window));
+        self.set_window(
+            self.is_reversed.into(),
+            bytes.saturating_add(CONNECTION_WINDOW_BYTES as usize),
+        );
+    }
+
+    fn widen(&self, bytes: usize) {
+        self.set_window(2, bytes);
+    }
+
+    fn probe(&self) -> bool {
+        // iroh does not offer the PING of QUIC, but announces every growth of the window.
+        let probes = lock(&self.shared.windows)[3];
+        self.set_window(3, probes as usize + 1);
+        true
+    }
+
+    fn payload_bytes(&self) -> (u64, u64) {
+        let stats = self.connection.stats();
+        [stats.udp_tx, stats.udp_rx]
+            .map(|it| it.bytes.saturating_sub(it.datagrams * MIN_HEADER_BYTES))
+            .into()
+    }
+
+    fn check_path(&self, is_silent: bool) -> bool {
+        let dialled = self.endpoint.as_ref().zip(self.shared.dialled.as_ref());
+        !IS_BROWSER && lock(&self.shared.reminders).check(&self.connection, dialled, is_silent)
     }
 
     fn spare_streams(&self) -> usize {
@@ -509,6 +547,9 @@ fn broken(error: ConnectionError) -> Broken {
         ConnectionError::LocallyClosed => Broken::Lost(
             "this side closed it, usually because the peer stopped answering".to_owned(),
         ),
+        ConnectionError::TimedOut => {
+            Broken::Lost("timed out; a longer `max_silence` must be set on both sides".to_owned())
+        }
         error => Broken::Lost(error.to_string()),
     }
 }

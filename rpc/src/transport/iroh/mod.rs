@@ -25,6 +25,7 @@ mod handle;
 mod link;
 mod network;
 mod outgoing;
+mod paths;
 mod peer;
 mod port;
 mod quic;
@@ -32,6 +33,7 @@ mod quotas;
 mod relays;
 #[cfg(feature = "testing")]
 mod simulated;
+mod token;
 mod turns;
 
 pub use self::{

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use futures_util::stream::{self, StreamExt as _};
 use iroh::{
-    Endpoint, EndpointAddr, EndpointId, RelayMap, RelayMode, RelayUrl,
+    Endpoint, EndpointAddr, EndpointId, RelayConfig, RelayMap, RelayMode, RelayUrl,
     address_lookup::{self, AddressLookup, Item},
     endpoint::{Builder, QuicTransportConfig, VarInt, presets},
 };
@@ -13,12 +13,13 @@ use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{
     config::{FAR_STREAM_WINDOW_BYTES, ROAMING_TIMEOUT, transport_builder},
-    congestion::{Congestion, Distance, Factory},
+    congestion::{Congestion, Distance, FAR_LOSS_THRESHOLDS, Factory},
+    token::{self, Tokens},
 };
 use crate::{
     link::LivenessConfig,
     platform::Proxy,
-    platform::{IS_BROWSER, LookupStream, system_roots},
+    platform::{IS_BROWSER, LookupStream, system_roots, without_public_dns, without_sockets},
     status::{Result, Status},
     text::warn,
 };
@@ -47,7 +48,11 @@ pub struct NetworkConfig {
     pub(crate) reach: Option<Reach>,
     pub(crate) liveness: Option<LivenessConfig>,
     roots: Vec<CertificateDer<'static>>,
-    token: Option<String>,
+    pub(super) tokens: Tokens,
+    /// Whether the relays come from a ticket, which anyone may have written.
+    is_from_ticket: bool,
+    pub(crate) is_relay_only: bool,
+    has_no_public_dns: bool,
     congestion: Congestion,
     /// Set with `congestion`. A pointer, so that the linker removes the algorithms that the default
     /// does not use.
@@ -62,9 +67,41 @@ impl NetworkConfig {
     }
 
     /// Sets how peers are found. By default, a server uses no relay, and a client those of its target.
+    ///
+    /// These relays receive the [token](Self::relay_token). For those of a ticket, use [`reach_of`](Self::reach_of).
     #[must_use]
-    pub fn reach(mut self, reach: Reach) -> Self {
-        self.reach = Some(reach);
+    pub fn reach(mut self, mut reach: Reach) -> Self {
+        if let Reach::Relays(relays) = &mut reach {
+            relays.iter_mut().for_each(|it| self.tokens.take_from(it));
+        }
+        (self.reach, self.is_from_ticket) = (Some(reach), false);
+        self
+    }
+
+    /// Uses the relays in the ticket of `peer`, as [`connect`](crate::connect) does by default.
+    #[must_use]
+    pub fn reach_of(self, peer: &EndpointAddr) -> Self {
+        self.reach_of_tickets(Reach::of(peer))
+    }
+
+    pub(crate) fn reach_of_tickets(self, reach: Reach) -> Self {
+        Self {
+            is_from_ticket: true,
+            ..self.reach(reach)
+        }
+    }
+
+    /// Sends everything through relays, and opens no UDP socket. Use it where UDP is throttled or forbidden.
+    #[must_use]
+    pub const fn relay_only(mut self, is_relay_only: bool) -> Self {
+        self.is_relay_only = is_relay_only;
+        self
+    }
+
+    /// Sets whether iroh asks Cloudflare, Google and Quad9 if the name servers of the system fail. The default is `true`.
+    #[must_use]
+    pub const fn public_dns(mut self, is_allowed: bool) -> Self {
+        self.has_no_public_dns = !is_allowed;
         self
     }
 
@@ -94,21 +131,23 @@ impl NetworkConfig {
 
     /// Sets the token that admits this peer to its relays. Surrounding white space is ignored.
     ///
-    /// A client sends the token to the relays in its ticket, but never to the public ones.
+    /// Only the relays of [`reach`](Self::reach) receive it. A client without that setting sends it to the relays
+    /// in its ticket, except for the public ones and for remote ones without TLS. If others write the tickets, use
+    /// [`relay_token_for`](Self::relay_token_for).
     ///
     /// # Errors
     /// Returns `INVALID_ARGUMENT` if the token is empty, or not one line of printable ASCII.
     pub fn relay_token(mut self, token: &str) -> Result<Self> {
-        let token = token.trim_start_matches('\u{feff}').trim();
-        if token.is_empty() {
-            return Err(Status::invalid_argument("the token of the relays is empty"));
-        }
-        if !token.bytes().all(|it| it == b' ' || it.is_ascii_graphic()) {
-            return Err(Status::invalid_argument(
-                "the token of a relay must be one line of printable ASCII characters",
-            ));
-        }
-        self.token = Some(token.to_owned());
+        self.tokens.unbound = Some(token::parse(token)?);
+        Ok(self)
+    }
+
+    /// Sets a token that only this relay receives, also without TLS.
+    ///
+    /// # Errors
+    /// See [`relay_token`](Self::relay_token).
+    pub fn relay_token_for(mut self, relay: &RelayUrl, token: &str) -> Result<Self> {
+        self.tokens.bind(relay, token::parse(token)?);
         Ok(self)
     }
 
@@ -121,10 +160,17 @@ impl NetworkConfig {
     }
 
     /// Sets when silent servers count as lost. Its timeout and its interval also apply to the clients of a server.
+    /// With `serve` and `connect`, the timeout applies to gRPC too.
     #[must_use]
     pub const fn liveness(mut self, liveness: LivenessConfig) -> Self {
         self.liveness = Some(liveness);
         self
+    }
+
+    /// Returns the timeout of [`liveness`](Self::liveness), if it was set.
+    #[must_use]
+    pub fn max_silence(&self) -> Option<Duration> {
+        self.liveness.map(|it| it.timeout)
     }
 
     /// Returns the relays of [`Reach::Relays`].
@@ -148,11 +194,20 @@ impl NetworkConfig {
                 .relay_mode(RelayMode::Custom(relays.clone()))
                 .address_lookup(AtRelays(self.relays().to_vec())),
         };
-        let builder = builder.transport_config(self.transport(Distance::Near, self.keep_alive()));
+        let mut builder =
+            builder.transport_config(self.transport(Distance::Near, self.keep_alive()));
+        if self.has_no_public_dns {
+            builder = without_public_dns(builder);
+        }
+        if self.is_relay_only {
+            builder = without_sockets(builder);
+        }
         // A browser checks certificates and chooses proxies itself.
         if IS_BROWSER || relays.is_empty() {
             return builder;
         }
+        #[cfg(feature = "relay-fallback")]
+        let builder = builder.path_selector(std::sync::Arc::new(super::paths::Selector));
         // Loading the certificates of the system takes milliseconds, and only relays need them.
         let mut roots = system_roots();
         roots.extend(self.roots.iter().cloned());
@@ -179,12 +234,37 @@ impl NetworkConfig {
     }
 
     pub(crate) fn relay_map(&self) -> RelayMap {
-        let own = RelayMap::from_iter(self.relays().iter().cloned());
-        match (&self.reach, &self.token) {
-            (Some(Reach::Internet), _) => RelayMode::Default.relay_map(),
-            (_, Some(token)) => own.with_auth_token(token),
-            (_, None) => own,
+        if self.reach == Some(Reach::Internet) {
+            return RelayMode::Default.relay_map();
         }
+        self.relays()
+            .iter()
+            .map(|url| {
+                let mut relay = RelayConfig::from(url.clone());
+                relay.auth_token = self.tokens.of(url, !self.is_from_ticket).cloned();
+                relay
+            })
+            .collect()
+    }
+
+    /// Removes tokens from the URLs in an earlier release's ticket, because iroh logs these URLs.
+    pub(super) fn without_known_tokens(&self, address: EndpointAddr) -> EndpointAddr {
+        token::without_tokens(address, |it| {
+            self.relay_map()
+                .get(&token::without_token(it))
+                .is_some_and(|it| it.auth_token.is_some())
+        })
+    }
+
+    /// Checks that an endpoint with these settings has a way to its peers.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` if [`relay_only`](Self::relay_only) is set without a relay.
+    pub fn check(&self) -> Result<()> {
+        if self.is_relay_only && self.relay_map().is_empty() {
+            return Err(Status::invalid_argument(NO_RELAY));
+        }
+        Ok(())
     }
 
     /// Returns the proxy of the first relay that needs one.
@@ -223,11 +303,16 @@ impl NetworkConfig {
         match distance {
             Distance::Near => builder.build(),
             Distance::Far => builder
+                .packet_threshold(FAR_LOSS_THRESHOLDS.0)
+                .time_threshold(FAR_LOSS_THRESHOLDS.1)
                 .stream_receive_window(VarInt::from_u32(FAR_STREAM_WINDOW_BYTES))
                 .build(),
         }
     }
 }
+
+pub(super) const NO_RELAY: &str =
+    "`relay_only` (--relay-only) needs a relay; give the server one, and use its new ticket";
 
 /// Does not contain the token.
 impl fmt::Debug for NetworkConfig {
@@ -316,6 +401,65 @@ mod tests {
         assert_eq!(tokens(own), [Some("secret".to_owned())]);
         assert!(tokens(Reach::Internet).iter().all(Option::is_none));
         assert!(!format!("{network:?}").contains("secret"));
+    }
+
+    #[test]
+    fn a_ticket_gets_no_token_sent_in_the_clear_or_to_another_relay() {
+        let url = |text: &str| text.parse::<RelayUrl>().unwrap();
+        let unbound = NetworkConfig::new().relay_token("secret").unwrap();
+        let bound = NetworkConfig::new()
+            .relay_token_for(&url("http://own.example"), "secret")
+            .unwrap();
+        for (relay, expected) in [
+            ("https://other.example", [true, false]),
+            ("http://other.example", [false, false]),
+            ("ws://other.example", [false, false]),
+            ("http://[::1]:3340", [true, false]),
+            ("http://localhost.example", [false, false]),
+            ("http://OWN.example.:80/relay", [false, true]),
+            ("http://own.example:81", [false, false]),
+        ] {
+            let peer = EndpointAddr::new(SecretKey::generate().public()).with_relay_url(url(relay));
+            let is_sent = |it: &NetworkConfig| {
+                it.clone()
+                    .reach_of(&peer)
+                    .relay_map()
+                    .get(&url(relay))
+                    .unwrap()
+                    .auth_token
+                    .is_some()
+            };
+            assert_eq!([&unbound, &bound].map(is_sent), expected, "{relay}");
+        }
+    }
+
+    #[test]
+    fn the_token_in_a_url_is_used_but_not_shown() {
+        let relay = "http://own.example/?a=b&token=secret".parse().unwrap();
+        let peer = EndpointAddr::new(SecretKey::generate().public()).with_relay_url(relay);
+        let network = NetworkConfig::new().reach_of(&peer);
+        assert_eq!(network.relays()[0].as_str(), "http://own.example/?a=b");
+        assert_eq!(
+            network
+                .relay_map()
+                .get(&network.relays()[0])
+                .unwrap()
+                .auth_token
+                .as_deref(),
+            Some("secret")
+        );
+        let ticket: super::super::IrohPeer = super::super::IrohPeer::from(peer.clone())
+            .ticket()
+            .parse()
+            .unwrap();
+        assert!(
+            !format!(
+                "{network:?} {:?} {:?}",
+                ticket.address(),
+                network.without_known_tokens(peer)
+            )
+            .contains("secret")
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::{fmt, str::FromStr};
 use iroh::{EndpointAddr, EndpointId};
 use iroh_tickets::endpoint::EndpointTicket;
 
+use super::token::without_tokens;
 use crate::status::{Result, Status};
 
 /// Address of a peer: its key, optionally with network addresses. The key alone is sufficient if an address lookup knows the peer.
@@ -27,9 +28,10 @@ impl IrohPeer {
     }
 
     /// Returns a ticket, which contains the key and the addresses. Other processes can dial the peer with it.
+    /// The tokens of relays are left out.
     #[must_use]
     pub fn ticket(&self) -> String {
-        EndpointTicket::new(self.0.clone()).to_string()
+        EndpointTicket::new(without_tokens(self.0.clone(), |_| true)).to_string()
     }
 }
 

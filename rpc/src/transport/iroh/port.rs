@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::platform::sleep;
+use crate::platform::{limit_to_one_hop, sleep};
 
 /// Interval and number of the probes. Linux reports a closed port once a second, and the packets of
 /// QUIC compete for that report.
@@ -15,21 +15,24 @@ pub(super) const PROBES: u32 = 16;
 
 /// Returns whether the host at `address` reports that no process has opened this port, which is the case after the process was killed.
 ///
-/// A router that translates addresses answers in the same way for a live process, so the caller must know that there is none. A live
-/// process ignores the byte that is sent to it, because no QUIC packet begins with it.
+/// Routers and their firewalls answer in the same way for a live process, so the probes cannot pass a
+/// router. A live process ignores their byte, because no QUIC packet begins with it.
 pub(super) async fn is_closed(address: SocketAddr, probes: u32) -> bool {
-    let answer = probe(address, probes).await;
+    let answer = probe(address, probes, true).await;
     matches!(answer, Err(error) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// Returns whether the port is closed or has no route. An attempt to connect over TCP would then fail.
 pub(super) async fn is_refused(address: SocketAddr) -> bool {
-    probe(address, PROBES).await.is_err()
+    probe(address, PROBES, false).await.is_err()
 }
 
-async fn probe(address: SocketAddr, probes: u32) -> io::Result<()> {
+async fn probe(address: SocketAddr, probes: u32, is_neighbour: bool) -> io::Result<()> {
     // The operating system reports errors from the network, such as "port unreachable", only on connected sockets.
     let socket = connected(address)?;
+    if is_neighbour {
+        limit_to_one_hop(&socket)?;
+    }
     for _ in 0..probes {
         socket.send(&[0])?;
         socket.take_error()?.map_or(Ok(()), Err)?;

@@ -6,17 +6,17 @@
 use std::{collections::BTreeSet, error::Error as _, time::Duration};
 
 use futures_util::future::join_all;
-use iroh::{Endpoint, RelayUrl, Watcher as _, endpoint::RelayStatus};
+use iroh::{Endpoint, EndpointAddr, RelayUrl, SecretKey, Watcher as _, endpoint::RelayStatus};
 use iroh_relay::{
     client::{ConnectError, DialError},
     protos::handshake,
 };
 use tokio::sync::oneshot;
 
-use super::network::NetworkConfig;
+use super::{config::ALPN, network::NetworkConfig, token::without_token};
 use crate::{
     platform::Proxy,
-    platform::{IS_BROWSER, is_dns_error, relay_client, sendable, sleep, spawn, timeout},
+    platform::{IS_BROWSER, Instant, is_dns_error, relay_client, sendable, sleep, spawn, timeout},
     status::{OneLine, Result, Status},
     text::warn,
 };
@@ -87,9 +87,19 @@ impl NetworkConfig {
         let (mut failed, mut reported) = (Some(failed), BTreeSet::new());
         let mut pause = MIN_PAUSE;
         loop {
+            let began = Instant::now();
             let checks = relays.iter().map(|it| self.check_relay(&endpoint, &it.url));
             let mut working = None;
+            let mut answering = None;
             for (relay, checked) in relays.iter().zip(join_all(checks).await) {
+                // A relay that admits a list of keys refuses only the check.
+                let cause = checked
+                    .as_ref()
+                    .err()
+                    .and_then(|it| it.source()?.downcast_ref());
+                if checked.is_ok() || cause.is_some_and(is_denial) {
+                    answering = Some(&relay.url);
+                }
                 match checked {
                     Ok(()) => {
                         reported.remove(&relay.url);
@@ -102,10 +112,18 @@ impl NetworkConfig {
                     Err(_) => {}
                 }
             }
+            let is_far = began.elapsed() > PROBE_TIME / 3 && !self.relays().is_empty();
             if working.is_none() {
                 failed.take();
             }
-            let is_online = timeout(pause, endpoint.online()).await.is_ok();
+            let mut is_online = timeout(pause, endpoint.online()).await.is_ok();
+            if let Some(relay) = working
+                .map(|it| &it.url)
+                .or(answering)
+                .filter(|_| !is_online && is_far)
+            {
+                is_online = visit(&endpoint, relay, failed.take()).await;
+            }
             pause = (pause * 2).min(MAX_PAUSE);
             if is_online {
                 while status.get().iter().any(RelayStatus::is_connected) {
@@ -128,8 +146,11 @@ impl NetworkConfig {
     /// Connects with a temporary key, because a second connection with the key of the endpoint would
     /// take over its packets.
     async fn connect_to(&self, endpoint: &Endpoint, relay: &RelayUrl) -> Result<()> {
-        let fault =
-            |why| Status::unavailable(OneLine(format!("the relay {relay} {why}")).to_string());
+        let fault = |why| {
+            Status::unavailable(
+                OneLine(format!("the relay {} {why}", without_token(relay))).to_string(),
+            )
+        };
         let mut client = relay_client(endpoint, relay.clone())
             .map_err(|why| fault(format!("cannot be reached: {why}")))?;
         let token = self
@@ -146,6 +167,9 @@ impl NetworkConfig {
         let connected = sendable(async move { client.connect().await.map(drop) });
         match timeout(CHECK_TIMEOUT, connected).await {
             Ok(Ok(())) => Ok(()),
+            Ok(Err(error)) if is_denial(&error) && token.is_none() && !self.tokens.is_empty() => {
+                Err(fault(WITHHELD.to_owned()).with_explained_source(error))
+            }
             Ok(Err(error)) => Err(fault(explain(&error, proxy.as_ref(), token.is_some()))
                 .with_explained_source(error)),
             Err(_) => Err(fault(proxy.map_or_else(
@@ -154,6 +178,37 @@ impl NetworkConfig {
             ))),
         }
     }
+}
+
+/// Keeps the endpoint at a far relay for a while. Returns early with `true` if iroh chooses a relay itself.
+///
+/// iroh chooses only relays that answer its probes within [`PROBE_TIME`]. But it connects to any relay through
+/// which it dials, stays for a minute, and accepts connections there.
+async fn visit(
+    endpoint: &Endpoint,
+    relay: &RelayUrl,
+    waiting: Option<oneshot::Sender<()>>,
+) -> bool {
+    let nobody = EndpointAddr::new(SecretKey::generate().public()).with_relay_url(relay.clone());
+    let stay = async {
+        let _ = timeout(PROBE_TIME, endpoint.connect(nobody, ALPN)).await;
+        drop(waiting);
+        sleep(VISIT_TIME).await;
+    };
+    select! {
+        () = endpoint.online() => true,
+        () = stay => false,
+    }
+}
+
+const fn is_denial(error: &ConnectError) -> bool {
+    matches!(
+        error,
+        ConnectError::Handshake {
+            source: handshake::Error::ServerDeniedAuth { .. },
+            ..
+        }
+    )
 }
 
 /// Returns whether a check has failed although the relay or its proxy has answered. Waiting does not
@@ -179,7 +234,7 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
             source => format!("cannot be reached: {proxy} fails: {source:#}"),
         },
         (ConnectError::Dial { source, .. }, None) => match source {
-            DialError::Timeout { .. } => NO_ANSWER.to_owned(),
+            DialError::Timeout { .. } => format!("{NO_ANSWER} within the 1.5 s that iroh allows for a round trip"),
             source if is_dns_error(source) => "has no address; check its name and the DNS".to_owned(),
             DialError::Io { source, .. } => format!("cannot be reached: {source}; check that it runs"),
             source => format!("cannot be reached: {source:#}"),
@@ -199,20 +254,8 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
                 |proxy| format!("does not speak TLS through {proxy}: {why}"),
             ),
         },
-        (
-            ConnectError::Handshake {
-                source: handshake::Error::ServerDeniedAuth { .. },
-                ..
-            },
-            _,
-        ) if has_token => "refuses the token, or admits only certain keys".to_owned(),
-        (
-            ConnectError::Handshake {
-                source: handshake::Error::ServerDeniedAuth { .. },
-                ..
-            },
-            _,
-        ) => "admits only certain keys, or needs a token; set it with --relay-token-file, \
+        _ if is_denial(error) && has_token => "refuses the token, or admits only certain keys".to_owned(),
+        _ if is_denial(error) => "admits only certain keys, or needs a token; set it with --relay-token-file, \
               `relay_token_file` or `NetworkConfig::relay_token`"
             .to_owned(),
         (ConnectError::Websocket { .. }, _) if IS_BROWSER => {
@@ -226,6 +269,14 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
 }
 
 const NO_ANSWER: &str = "does not answer; check that it runs, and that this machine may reach it";
+
+const WITHHELD: &str = "needs a token, which is bound to other relays or would be sent without TLS; if you trust this \
+    relay, name it with --relay-token-for or `NetworkConfig::relay_token_for`";
+
+/// `PROBES_TIMEOUT` of iroh.  Its probe can take longer than a check.
+const PROBE_TIME: Duration = Duration::from_secs(3);
+
+const VISIT_TIME: Duration = Duration::from_secs(20);
 
 /// Time that iroh allows for a connection to a relay.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);

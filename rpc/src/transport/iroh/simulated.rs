@@ -65,6 +65,8 @@ impl SimulatedConnector {
             .map_err(|why| {
                 Status::unavailable(format!("cannot reach {peer}: {why}")).with_not_accepted()
             })?;
+        link.socket()
+            .set_timeout(self.liveness.timeout.max(ROAMING_TIMEOUT));
         let link = link.kept_alive(self.liveness.keep_alive());
         let connection = {
             let _entered = self.process.enter();
@@ -191,6 +193,8 @@ impl SimulatedLink {
 
 impl Quic for SimulatedLink {
     fn serving(self, _: u32, max_silence: Option<Duration>) -> Self {
+        self.socket()
+            .set_timeout(max_silence.unwrap_or_default().max(ROAMING_TIMEOUT));
         Self {
             max_silence,
             ..self

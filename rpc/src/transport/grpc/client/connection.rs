@@ -41,8 +41,9 @@ use crate::{
         config::KeepAlive,
         http2::{
             ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, ReceiveBuffer,
-            WakeFilter, Windows, client_builder,
+            SilenceMonitor, WakeFilter, Windows, client_builder,
         },
+        socket::Tcp,
     },
     transport::oneway::OnewayCalls,
 };
@@ -61,6 +62,8 @@ pub(crate) struct Settings {
     pub(crate) origin: Origin,
     pub(crate) options: Arc<MessageOptions>,
     pub(crate) keep_alive: Option<KeepAlive>,
+    pub(crate) max_silence: Duration,
+    pub(crate) tcp: Option<Tcp>,
     /// The local and the remote address.
     pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
 }
@@ -88,6 +91,8 @@ impl GrpcConnection {
         let Settings {
             origin,
             options,
+            max_silence,
+            tcp,
             keep_alive,
             addresses,
         } = settings;
@@ -137,7 +142,7 @@ impl GrpcConnection {
                 max_calls,
                 places: Arc::clone(&places),
                 handles_dropped,
-                keep_alive,
+                silence: SilenceMonitor::new(max_silence, tcp, keep_alive, true),
                 rules,
                 lifecycle: Arc::clone(&lifecycle),
             },
@@ -162,6 +167,10 @@ impl GrpcConnection {
 
     pub(crate) fn remote_addr(&self) -> Option<SocketAddr> {
         self.0.addresses.map(|it| it.1)
+    }
+
+    pub(super) fn lifecycle(&self) -> &Lifecycle {
+        &self.0.lifecycle
     }
 
     pub(super) fn max_calls(&self) -> usize {
@@ -419,7 +428,7 @@ struct Monitor {
     max_calls: usize,
     places: Arc<Places>,
     handles_dropped: oneshot::Receiver<()>,
-    keep_alive: Option<KeepAliveMonitor>,
+    silence: SilenceMonitor,
     rules: PingRules,
     lifecycle: Arc<Lifecycle>,
 }
@@ -449,10 +458,16 @@ impl Monitor {
                 self.places.set_limit(for_most_calls(max_calls));
             }
         }
-        if let Some(keep_alive) = &mut self.keep_alive
-            && keep_alive.poll_lost(cx, self.places.is_busy()).is_ready()
-        {
-            return Poll::Ready(Status::unavailable("the server did not answer in time"));
+        let was_suspect = self.silence.is_suspect();
+        if let Poll::Ready(reason) = self.silence.poll_lost(cx, self.places.is_busy()) {
+            return Poll::Ready(Status::unavailable(reason));
+        }
+        if self.silence.is_suspect() != was_suspect {
+            self.lifecycle.enter(if was_suspect {
+                Phase::Ready
+            } else {
+                Phase::Suspect(Status::unavailable("the server is silent"))
+            });
         }
         Poll::Pending
     }
@@ -494,6 +509,12 @@ where
             }
             let had_runner = monitor.runner.is_some();
             if let Poll::Ready(status) = monitor.poll(cx) {
+                let _ = monitor
+                    .receive_buffer
+                    .traffic()
+                    .lost
+                    .set(status.message().to_owned());
+                let _ = connection.as_mut().poll(cx);
                 return Poll::Ready(format!("was given up: {}", status.message()));
             }
             let Some(runner) = &mut monitor.runner else {
@@ -551,6 +572,8 @@ mod tests {
             },
             options: Arc::default(),
             keep_alive: None,
+            max_silence: Duration::MAX,
+            tcp: None,
             addresses: None,
         };
         let opened = GrpcConnection::open(near, settings, PingRules::default());

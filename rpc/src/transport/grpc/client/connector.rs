@@ -12,7 +12,7 @@ use http::{
     HeaderValue, Uri,
     uri::{Authority, Scheme},
 };
-use socket2::{SockRef, TcpKeepalive};
+
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, lookup_host},
@@ -35,7 +35,9 @@ use crate::{
     platform::Proxy,
     status::{Result, Status},
     text::no_answer,
-    transport::grpc::{config::KeepAlive, http2::PingRules, protocol::encoding::Encoding},
+    transport::grpc::{
+        config::KeepAlive, http2::PingRules, protocol::encoding::Encoding, socket::Tcp,
+    },
 };
 #[cfg(feature = "testing")]
 use crate::{
@@ -45,14 +47,6 @@ use crate::{
 
 /// Default time limit for opening a connection, including all handshakes.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Time without an acknowledgement after which TCP closes the connection. TCP keep-alive does not count as a gRPC ping, so it works with
-/// every server.
-#[cfg(any(target_os = "android", target_os = "linux"))]
-const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Interval of TCP keep-alive probes on an idle connection. After three probes without a response, the connection is closed.
-const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Value of the `user-agent` header, in the format that the gRPC specification recommends.
 const USER_AGENT: &str = concat!("grpc-rust-blixard/", env!("CARGO_PKG_VERSION"));
@@ -65,6 +59,7 @@ const USER_AGENT: &str = concat!("grpc-rust-blixard/", env!("CARGO_PKG_VERSION")
 pub struct GrpcConnector {
     timeout: Duration,
     keep_alive: Option<KeepAlive>,
+    max_silence: Option<Duration>,
     ping_rules: PingRules,
     uses_proxy: bool,
     /// Replaces the parts that the address of a server implies.
@@ -93,6 +88,7 @@ impl GrpcConnector {
         Self {
             timeout: CONNECT_TIMEOUT,
             keep_alive: None,
+            max_silence: None,
             ping_rules: PingRules::default(),
             uses_proxy: true,
             origin: Origin::default(),
@@ -173,8 +169,23 @@ impl GrpcConnector {
         self.tls.is_some()
     }
 
+    /// Sets the time for which calls survive an outage. The default is 75 seconds. Pools send new calls elsewhere
+    /// after 20 seconds.
+    #[must_use]
+    pub const fn max_silence(mut self, limit: Duration) -> Self {
+        self.max_silence = Some(limit);
+        self
+    }
+
+    pub(crate) fn or_max_silence(self, limit: Option<Duration>) -> Self {
+        Self {
+            max_silence: self.max_silence.or(limit),
+            ..self
+        }
+    }
+
     /// Sends keep-alive pings to silent servers. Pings detect a server process that hangs while its operating system still responds.
-    /// Without pings, TCP detects a lost host or link within 20 seconds.
+    /// Without pings, TCP detects a lost host or link after [`max_silence`](Self::max_silence).
     ///
     /// gRPC servers close connections that receive too many pings. This connector stays within the default limits of gRPC servers: after a
     /// few pings without a message from the server, it waits five minutes between pings, or two hours if no call is in flight. If your
@@ -255,7 +266,7 @@ impl GrpcConnector {
         &self,
         io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     ) -> Result<GrpcConnection> {
-        let settings = self.settings(&"http://localhost".parse()?, None);
+        let settings = self.settings(&"http://localhost".parse()?, None, &io);
         let opened = GrpcConnection::open(io, settings, self.ping_rules.clone()).await;
         opened.map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -291,9 +302,9 @@ impl GrpcConnector {
                 .map_or_else(|| process.resolve(peer.host(), peer.port()), Ok)?;
             let socket = process.connect(Protocol::Tcp, to, Default::default()).await;
             let socket = socket.map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
-            let settings = self.settings(peer, Some((socket.address(), to)));
-            let opened =
-                GrpcConnection::open(SimulatedTcp::new(socket), settings, self.ping_rules.clone());
+            let (from, stream) = (socket.address(), SimulatedTcp::new(socket));
+            let settings = self.settings(peer, Some((from, to)), &stream);
+            let opened = GrpcConnection::open(stream, settings, self.ping_rules.clone());
             return Box::pin(Arc::clone(process).run(opened)).await;
         }
         #[cfg(unix)]
@@ -301,7 +312,7 @@ impl GrpcConnector {
             let stream = tokio::net::UnixStream::connect(&**path).await?;
             return GrpcConnection::open(
                 stream,
-                self.settings(peer, None),
+                self.settings(peer, None, &()),
                 self.ping_rules.clone(),
             )
             .await;
@@ -330,7 +341,16 @@ impl GrpcConnector {
         }
     }
 
-    fn settings(&self, peer: &GrpcPeer, addresses: Option<(SocketAddr, SocketAddr)>) -> Settings {
+    fn settings(
+        &self,
+        peer: &GrpcPeer,
+        addresses: Option<(SocketAddr, SocketAddr)>,
+        io: &dyn std::any::Any,
+    ) -> Settings {
+        let max_silence = KeepAlive::limit(self.keep_alive, self.max_silence);
+        let tcp = Tcp::watch(io, max_silence, 1);
+        // Where the system does not report a silence, only pings can make a server suspect.
+        let needs_pings = || tcp.as_ref().is_some_and(|it| it.silence().is_none());
         Settings {
             origin: Origin {
                 scheme: Some(peer.scheme.clone()),
@@ -344,7 +364,11 @@ impl GrpcConnector {
                 prefix: self.origin.prefix.clone(),
             },
             options: Arc::clone(&self.options),
-            keep_alive: self.keep_alive,
+            keep_alive: self
+                .keep_alive
+                .or_else(|| needs_pings().then(|| KeepAlive::within(max_silence))),
+            max_silence,
+            tcp,
             addresses,
         }
     }
@@ -364,8 +388,12 @@ impl GrpcConnector {
         progress.made();
         // Disables Nagle's algorithm, so that small requests do not wait for acknowledgements of earlier ones.
         stream.set_nodelay(true)?;
-        enable_tcp_keepalive(&stream);
-        let settings = self.settings(peer, stream.local_addr().ok().map(|it| (it, address)));
+
+        let settings = self.settings(
+            peer,
+            stream.local_addr().ok().map(|it| (it, address)),
+            &stream,
+        );
         if !peer.is_tls() {
             return GrpcConnection::open(stream, settings, self.ping_rules.clone()).await;
         }
@@ -401,19 +429,6 @@ impl GrpcConnector {
     }
 }
 
-/// Enables TCP keep-alive, so that the operating system detects a lost server. On systems that do not support the options, calls still end
-/// at their deadlines.
-fn enable_tcp_keepalive(stream: &TcpStream) {
-    let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new()
-        .with_time(PROBE_INTERVAL)
-        .with_interval(PROBE_INTERVAL)
-        .with_retries(3);
-    let _ = socket.set_tcp_keepalive(&keepalive);
-    #[cfg(any(target_os = "android", target_os = "linux"))]
-    let _ = socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
-}
-
 impl Connect for GrpcConnector {
     type Peer = GrpcPeer;
     type Connection = GrpcConnection;
@@ -423,7 +438,7 @@ impl Connect for GrpcConnector {
     }
 
     async fn closed(connection: &GrpcConnection) -> Status {
-        connection.retired().await
+        connection.lifecycle().unfit().await
     }
 
     fn max_calls(connection: &GrpcConnection) -> usize {

@@ -1,7 +1,7 @@
 //! [`KeepAliveMonitor`]: keep-alive with PING frames (gRFC A8), for clients and servers.
 
 use std::{
-    future::{Future, poll_fn},
+    future::Future,
     pin::Pin,
     sync::{
         Arc,
@@ -80,16 +80,27 @@ impl KeepAliveMonitor {
         }
     }
 
-    /// Waits until the client has failed to respond in time. Never completes without a monitor.
-    pub(crate) async fn lost(this: &mut Option<Self>) {
-        match this {
-            Some(this) => poll_fn(|cx| this.poll_lost(cx, true)).await,
-            None => std::future::pending().await,
-        }
+    pub(super) const fn timeout(&self) -> Duration {
+        self.config.timeout
+    }
+
+    /// Returns for how long the peer has owed a sign of life.
+    pub(super) fn unanswered_for(&self) -> Duration {
+        let is_silent =
+            self.must_answer && self.receive_buffer.traffic().signs_of_life() == self.seen;
+        self.pinged_at
+            .filter(|_| is_silent)
+            .map_or(Duration::ZERO, |it| it.elapsed())
     }
 
     /// Completes when the peer has failed to respond in time. `has_calls` is whether a call is in flight.
-    pub(crate) fn poll_lost(&mut self, cx: &mut Context<'_>, has_calls: bool) -> Poll<()> {
+    /// The monitor pauses while `is_cut_off` returns true.
+    pub(crate) fn poll_lost(
+        &mut self,
+        cx: &mut Context<'_>,
+        has_calls: bool,
+        is_cut_off: impl Fn() -> bool,
+    ) -> Poll<()> {
         loop {
             if let Some(at) = self
                 .pinged_at
@@ -103,6 +114,10 @@ impl KeepAliveMonitor {
             }
             if self.receive_buffer.traffic().signs_of_life() != self.seen {
                 self.tolerate_silence();
+                continue;
+            }
+            if is_cut_off() {
+                self.wait(Duration::from_secs(3));
                 continue;
             }
             if self.must_answer {
@@ -146,7 +161,9 @@ impl KeepAliveMonitor {
 
     fn wait(&mut self, time: Duration) {
         self.seen = self.receive_buffer.traffic().signs_of_life();
-        self.timer.as_mut().reset(Instant::now() + time);
+        self.timer
+            .as_mut()
+            .reset(crate::platform::after(Instant::now(), time));
     }
 }
 
@@ -292,12 +309,12 @@ mod tests {
         let mut alive =
             KeepAliveMonitor::of_server(KeepAlive::default(), pings, &receive_buffer, rules);
         let began = Instant::now();
-        poll_fn(|cx| {
+        std::future::poll_fn(|cx| {
             for _ in 0..2 {
                 assert!(Pin::new(&mut connection).poll(cx).is_pending());
                 receive_buffer.buffer_pending();
                 if alive
-                    .poll_lost(cx, has_calls(began.elapsed().as_secs()))
+                    .poll_lost(cx, has_calls(began.elapsed().as_secs()), || false)
                     .is_ready()
                 {
                     return Poll::Ready(());

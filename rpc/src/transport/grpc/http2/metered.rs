@@ -99,6 +99,12 @@ impl<I: AsyncRead + Unpin> AsyncRead for Metered<I> {
         let this = self.get_mut();
         let traffic = this.receive_buffer.traffic();
         traffic.check_server()?;
+        if let Some(reason) = traffic.lost.get() {
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                reason.as_str(),
+            )));
+        }
         if this.receive_buffer.is_due() {
             cx.waker().wake_by_ref();
             return Poll::Pending;

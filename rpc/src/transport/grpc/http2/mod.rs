@@ -7,6 +7,7 @@ mod keep_alive;
 mod metered;
 mod receive_buffer;
 mod settings;
+mod silence;
 mod stream;
 mod traffic;
 mod turn;
@@ -20,6 +21,7 @@ pub(super) use self::{
     metered::Metered,
     receive_buffer::{Head, Incoming, ReceiveBuffer},
     settings::{client_builder, server_builder},
+    silence::SilenceMonitor,
     stream::{Pump, ReceivedBody, RecvBody},
     traffic::{ClientSocket, lock},
     turn::LastTurn,

@@ -34,6 +34,8 @@ pub(crate) const MAX_UNACCEPTED_BYTES: usize = 512 * 1024;
 /// Counters of a connection's socket. The connection's task writes them. The calls and the keep-alive monitor of the connection read them.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
+    /// Reason why this side gives up. The socket then fails with it, and `h2` passes it to all calls.
+    pub(crate) lost: std::sync::OnceLock<String>,
     /// Type of the client's socket; `None` on a server.
     client: Option<ClientSocket>,
     /// Received bytes, including HTTP/2 frame headers. The counter wraps around.

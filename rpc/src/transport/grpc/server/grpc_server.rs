@@ -26,6 +26,7 @@ use super::{
     state::{ServerState, TonicService},
 };
 use crate::platform;
+use crate::transport::grpc::config::KeepAlive;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
@@ -76,7 +77,13 @@ impl GrpcServer {
 
     /// Creates a server with the given limits.
     #[must_use]
-    pub fn with_config(router: Router, config: GrpcConfig) -> Self {
+    pub fn with_config(router: Router, mut config: GrpcConfig) -> Self {
+        if config.keep_alive == GrpcConfig::default().keep_alive {
+            config.keep_alive = router
+                .max_silence
+                .map(KeepAlive::within)
+                .or(config.keep_alive);
+        }
         Self {
             router,
             config,

@@ -35,7 +35,7 @@ use crate::{
     link::drain_begins,
     transport::grpc::{
         config::GrpcConfig,
-        socket::{PathAuthority, Rewind},
+        socket::{PathAuthority, Rewind, Tcp},
     },
 };
 
@@ -86,7 +86,10 @@ where
     let shared = open.shared().clone();
     let mut server = shared.admission.shutdown().0;
     let time_for_silence = Instant::now() + STALL_TIMEOUT;
-    let socket = of_socket(&io, &peer);
+    let socket = (
+        of_socket(&io, &peer),
+        Tcp::watch(&io, shared.max_silence(), 3),
+    );
     let mut io = Rewind::new(io);
     tokio::select! {
         // Bytes that have arrived take precedence over the shutdown.
@@ -124,7 +127,7 @@ async fn shake_hands<I>(
     security: Security,
     io: Rewind<I>,
     peer: Peer,
-    socket: HttpCaller,
+    socket: (HttpCaller, Option<Tcp>),
 ) -> io::Result<()>
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -157,7 +160,7 @@ async fn take_place<I>(
     handshake: Permit,
     mut io: Rewind<I>,
     peer: Peer,
-    socket: HttpCaller,
+    socket: (HttpCaller, Option<Tcp>),
 ) -> io::Result<()>
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -182,7 +185,7 @@ where
     #[cfg(feature = "grpc-web")]
     if shared.web.is_some() && !io.is_http2() {
         platform::spawn(async move {
-            http1::serve(open.shared(), io, peer, socket).await;
+            http1::serve(open.shared(), io, peer, socket.0).await;
             drop((place, accounts, open));
         });
         return Ok(());

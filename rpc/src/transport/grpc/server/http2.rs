@@ -40,9 +40,9 @@ use crate::{
     transport::grpc::{
         http2::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
-            ReceivedBody as _, RecvBody, WakeFilter, Windows, server_builder,
+            ReceivedBody as _, RecvBody, SilenceMonitor, WakeFilter, Windows, server_builder,
         },
-        socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
+        socket::{DelayedPingAck, LINGER, ReturnOnDrop, Tcp, linger},
     },
 };
 
@@ -85,7 +85,7 @@ pub(crate) async fn serve<I>(
     shared: &Arc<ServerState>,
     opened: Opened<I>,
     peer: Peer,
-    socket: HttpCaller,
+    socket: (HttpCaller, Option<Tcp>),
 ) where
     I: AsyncRead + AsyncWrite + Unpin,
 {
@@ -110,7 +110,7 @@ async fn serve_calls<I>(
     receive_buffer: &Arc<ReceiveBuffer>,
     drains: &AtomicBool,
     peer: Peer,
-    socket: HttpCaller,
+    (socket, tcp): (HttpCaller, Option<Tcp>),
 ) -> bool
 where
     I: AsyncRead + AsyncWrite + Unpin,
@@ -129,6 +129,7 @@ where
         // Measures the round trip, also of a client that is never silent.
         keep_alive.ping();
     }
+    let mut silence = SilenceMonitor::new(shared.max_silence(), tcp, keep_alive, false);
     let mut shutdown = connection.shutdown(NEXT_CALL_TIMEOUT);
     let mut demoted = pin!(connection.demoted());
     let mut is_demoted = false;
@@ -200,9 +201,9 @@ where
                 }
                 None => return true,
             },
-            () = KeepAliveMonitor::lost(&mut keep_alive) => {
+            reason = poll_fn(|cx| silence.poll_lost(cx, true)) => {
                 tracing::debug!(peer = %connection.peer, "a peer did not answer in time");
-                connection.session.close("the peer did not answer a ping in time");
+                connection.session.close(&reason);
                 return false;
             }
             () = &mut demoted, if !is_demoted => {
@@ -328,7 +329,7 @@ mod tests {
                 &Arc::new(state),
                 opened,
                 Peer::Unknown,
-                HttpCaller::default(),
+                (HttpCaller::default(), None),
             )
             .await;
         });

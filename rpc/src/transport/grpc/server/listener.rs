@@ -1,10 +1,9 @@
 //! [`Listener`]: source of the connections of a server.
 
-use std::{future::Future, io, net::SocketAddr, time::Duration};
+use std::{future::Future, io, net::SocketAddr};
 
 #[cfg(target_os = "linux")]
-use socket2::SockFilter;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{SockFilter, SockRef};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host},
@@ -84,7 +83,7 @@ impl Listener for TcpListener {
         // Disables Nagle's algorithm, so that small responses do not wait for acknowledgements of earlier ones. Fails if the client has
         // already disconnected.
         let _ = stream.set_nodelay(true);
-        enable_tcp_keepalive(&stream);
+
         Ok((stream, Peer::Address(address)))
     }
 
@@ -139,15 +138,6 @@ fn ignore_new_clients(listener: &TcpListener) {
     }
 }
 
-/// Enables TCP keep-alive, so that the operating system detects lost clients. HTTP/1.1 has no pings.
-fn enable_tcp_keepalive(stream: &TcpStream) {
-    let keepalive = TcpKeepalive::new()
-        .with_time(Duration::from_secs(20))
-        .with_interval(Duration::from_secs(5))
-        .with_retries(2);
-    let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
-}
-
 #[cfg(feature = "testing")]
 impl Listener for Listening {
     type Io = SimulatedTcp;
@@ -174,19 +164,5 @@ impl Listener for tokio::net::UnixListener {
     async fn accept(&mut self) -> io::Result<(Self::Io, Peer)> {
         let (stream, _) = Self::accept(self).await?;
         Ok((stream, Peer::Unknown))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn the_system_asks_whether_a_client_is_there() {
-        let mut listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = Listener::local_addr(&listener).unwrap();
-        let _client = TcpStream::connect(address).await.unwrap();
-        let (stream, _) = Listener::accept(&mut listener).await.unwrap();
-        assert!(SockRef::from(&stream).keepalive().unwrap());
     }
 }

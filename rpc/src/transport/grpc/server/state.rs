@@ -5,6 +5,7 @@ use std::{collections::HashMap, convert::Infallible, fmt, sync::Arc};
 use tonic::body::Body as TonicBody;
 
 use super::{call::MessageOptions, shutdown::MaxAge};
+use crate::transport::grpc::config::KeepAlive;
 use crate::{
     admission::{
         Accounts, Admission, ClientGroup, FairSemaphore, MAX_UNKNOWN_CONNECTIONS, Open,
@@ -45,6 +46,10 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
+    pub(super) fn max_silence(&self) -> std::time::Duration {
+        KeepAlive::limit(self.config.keep_alive, self.router.max_silence)
+    }
+
     pub(crate) fn new(
         router: Router,
         options: MessageOptions,

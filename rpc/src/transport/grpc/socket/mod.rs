@@ -7,6 +7,7 @@ mod ping_ack;
 mod rewind;
 #[cfg(feature = "testing")]
 mod simulated;
+mod tcp;
 
 #[cfg(feature = "testing")]
 pub(super) use simulated::SimulatedTcp;
@@ -16,4 +17,5 @@ pub(super) use self::{
     path_authority::PathAuthority,
     ping_ack::DelayedPingAck,
     rewind::Rewind,
+    tcp::Tcp,
 };

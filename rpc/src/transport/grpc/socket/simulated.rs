@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::platform::simulated::{Ended, Reader, Socket, Writer};
 
 pub(crate) struct SimulatedTcp {
-    socket: Socket,
+    pub(super) socket: Socket,
     writer: Writer,
     reader: Reader,
 }

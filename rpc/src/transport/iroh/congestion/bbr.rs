@@ -2,14 +2,23 @@
 //!
 //! This is the model of the first version of BBR (Cardwell et al., "BBR: Congestion-Based Congestion
 //! Control", 2016), which Linux uses for TCP. The sender measures the highest rate of delivery and
-//! the lowest round trip, and sends at that rate. CUBIC halves its rate every few losses, and the
-//! BBR3 of iroh backs off from 2 % of loss.
+//! the lowest round trip, and sends at that rate. A [`Ceiling`] keeps it from flooding paths that
+//! signal congestion without a queue. CUBIC halves its rate every few losses. The BBR3 of noq collapses
+//! above 2 % of loss and ignores ECN. `just links` compares all three.
 
 use std::{any::Any, collections::VecDeque, sync::Arc, time::Duration};
 
-use iroh::endpoint::{Controller, ControllerFactory, ControllerMetrics, RttEstimator};
+use noq_proto::{
+    RttEstimator,
+    congestion::{Controller, ControllerFactory, ControllerMetrics},
+};
 
+use super::ceiling::Ceiling;
 use crate::platform::QuicInstant as Instant;
+
+/// Number of later packets, and of round trips, after which a far connection regards a packet as lost.
+/// The defaults of 3 and 9/8 mistake reordering for loss, and noq does not adapt them as TCP does.
+pub(super) const LOSS_THRESHOLDS: (u32, f32) = (u32::MAX, 1.5);
 
 /// Creates a [`Bbr`] for each path.
 #[derive(Debug)]
@@ -39,9 +48,17 @@ struct Bbr {
     min_rtt: Option<(Duration, Instant)>,
     /// Number of delivered bytes at the beginning of the round.
     round_began_bytes: u64,
-    lost_in_round_bytes: u64,
-    /// Whether the last round had so many losses that they are probably not random.
-    is_congested: bool,
+    ceiling: Ceiling,
+    /// Whether this round has built a queue or lost a packet.
+    has_filled_path: bool,
+    /// Factor of the rate in round 0 of [`Phase::Cruise`].
+    probe_gain: f64,
+    outage_ended_at: Instant,
+    /// Time of the last acknowledgement that was not ahead of the rate, and the bytes since then.
+    burst: (Instant, u64),
+    /// Bytes by which acknowledgements were ahead of the rate in the last rounds. Radio links deliver
+    /// them in batches, and the window must last from one batch to the next.
+    bursts: [u64; RATE_ROUNDS],
     /// Number of delivered bytes up to which the application has not filled the path.
     underused_until_bytes: u64,
 }
@@ -55,7 +72,11 @@ enum Phase {
     /// Tries a higher rate in round 0, a lower one in round 1, and then keeps the rate.
     Cruise { round: u8 },
     /// Keeps the queue empty, to measure the round trip again.
-    Measure { until: Instant, was_startup: bool },
+    Measure {
+        until: Instant,
+        was_startup: bool,
+        window_bytes: u64,
+    },
 }
 
 /// Progress of the acknowledgements, from which two snapshots give a rate.
@@ -72,7 +93,7 @@ impl Bbr {
     fn new(now: Instant) -> Self {
         Self {
             phase: Phase::Startup { flat_rounds: 0 },
-            window_bytes: MIN_WINDOW_BYTES,
+            window_bytes: INITIAL_WINDOW_BYTES,
             in_flight_bytes: 0,
             delivery: Delivery {
                 bytes: 0,
@@ -85,15 +106,31 @@ impl Bbr {
             known_rate: 0.0,
             min_rtt: None,
             round_began_bytes: 0,
-            lost_in_round_bytes: 0,
-            is_congested: false,
-            underused_until_bytes: MIN_WINDOW_BYTES,
+            ceiling: Ceiling::default(),
+            has_filled_path: false,
+            probe_gain: PROBE_GAIN,
+            outage_ended_at: now,
+            burst: (now, 0),
+            bursts: [0; RATE_ROUNDS],
+            underused_until_bytes: INITIAL_WINDOW_BYTES,
         }
     }
 
     fn acked(&mut self, now: Instant, sent_at: Instant, bytes: u64) {
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
         self.delivery.bytes += bytes;
+        let expected = self.round_trip().as_secs_f64()
+            + INITIAL_WINDOW_BYTES as f64 / self.rate().max(MIN_RATE);
+        if (now - self.delivery.acked_at)
+            .saturating_sub(MAX_POLICED_TIME)
+            .as_secs_f64()
+            > expected
+        {
+            self.outage_ended_at = now;
+            self.ceiling.on_outage();
+        }
+        self.ceiling.on_delivered(bytes);
+        self.measure_burst(now, bytes);
         self.delivery.acked_at = now;
         self.delivery.sent_at = self.delivery.sent_at.max(sent_at);
         self.measure_round_trip(now, now.saturating_duration_since(sent_at));
@@ -103,7 +140,7 @@ impl Bbr {
         }
         if let Some(&(_, then)) = self.sent.front().filter(|(at, _)| *at == sent_at) {
             if then.bytes >= self.round_began_bytes {
-                self.end_round(then.is_underused);
+                self.end_round(now, then.is_underused);
             }
             // Acknowledgements can arrive in bursts, but data is never delivered faster than it was sent.
             let time = (now - then.acked_at).max(sent_at.saturating_duration_since(then.sent_at));
@@ -119,37 +156,80 @@ impl Bbr {
                 self.window_bytes
             }
             Phase::Startup { .. } => self.window_bytes + bytes,
-            _ if self.is_congested => self.window_bytes.min(self.path_bytes(1.25)),
-            _ => (self.window_bytes + bytes).min(self.path_bytes(2.0)),
+            _ if self.ceiling.is_congested() && self.path_bytes(2.0) <= MIN_WINDOW_BYTES => {
+                (self.window_bytes + bytes).min(self.path_bytes(2.0))
+            }
+            _ => {
+                let burst = self
+                    .bursts
+                    .into_iter()
+                    .max()
+                    .unwrap_or(0)
+                    .min((self.rate() * MAX_BATCH_TIME.as_secs_f64()) as u64);
+                (self.window_bytes + bytes).min(self.path_bytes(2.0) + burst)
+            }
         };
+    }
+
+    fn measure_burst(&mut self, now: Instant, bytes: u64) {
+        let expected = (self.rate() * (now - self.burst.0).as_secs_f64()) as u64;
+        match self.burst.1.checked_sub(expected) {
+            Some(ahead) if now - self.burst.0 < MAX_BATCH_TIME => {
+                self.bursts[0] = self.bursts[0].max(ahead);
+                self.burst.1 += bytes;
+            }
+            _ => self.burst = (now, bytes),
+        }
     }
 
     fn measure_round_trip(&mut self, now: Instant, rtt: Duration) {
         match self.min_rtt {
             Some((min, at)) if min < rtt && now - at < MIN_RTT_LIFETIME => {}
             Some((min, _)) if min < rtt && !matches!(self.phase, Phase::Measure { .. }) => {
+                // A long queue shows that the path has become slower.
+                let is_outdated = rtt > 3 * min;
+                if is_outdated && self.rates[1] > 0.0 && !self.delivery.is_underused {
+                    self.rates[2..].fill(0.0);
+                }
                 self.phase = Phase::Measure {
-                    until: now + rtt.min(4 * min) + MEASURE_TIME,
+                    until: now + MEASURE_TIME,
+                    window_bytes: self.path_bytes(if is_outdated { 0.0 } else { 0.5 }),
                     was_startup: matches!(self.phase, Phase::Startup { .. }),
                 };
                 self.min_rtt = Some((rtt, now));
             }
             _ => self.min_rtt = Some((rtt, now)),
         }
-        if let Phase::Measure { until, was_startup } = self.phase {
+        if let Phase::Measure {
+            ref mut until,
+            was_startup,
+            window_bytes,
+        } = self.phase
+        {
             self.underused_until_bytes = self.delivery.bytes + self.in_flight_bytes + 1;
-            if now >= until && was_startup {
+            if self.in_flight_bytes > window_bytes {
+                *until = now + MEASURE_TIME;
+            }
+            // Only a packet that was sent into the empty queue gives the round trip.
+            let is_over = now >= *until && now + MEASURE_TIME >= *until + rtt;
+            if is_over && was_startup {
                 self.phase = Phase::Startup { flat_rounds: 0 };
-            } else if now >= until {
+            } else if is_over {
                 self.phase = Phase::Cruise { round: 2 };
             }
         }
     }
 
-    fn end_round(&mut self, was_underused: bool) {
-        let delivered = self.delivery.bytes - self.round_began_bytes;
-        let lost = std::mem::take(&mut self.lost_in_round_bytes);
-        self.is_congested = lost > MIN_WINDOW_BYTES && lost * CONGESTED_SHARE > delivered;
+    fn end_round(&mut self, now: Instant, was_underused: bool) {
+        let congested = self
+            .ceiling
+            .end_round(now, self.rate(), self.round_trip(), was_underused);
+        if let Some(limit) = congested {
+            self.rates = self.rates.map(|it| it.min(limit));
+        }
+        self.bursts.rotate_right(1);
+        self.bursts[0] = 0;
+        let is_large = self.delivery.bytes - self.round_began_bytes >= LARGE_ROUND_BYTES;
         self.round_began_bytes = self.delivery.bytes;
         let rate = self.rate();
         // A round in which the application had little to send does not show that the path is slower.
@@ -157,19 +237,28 @@ impl Bbr {
             self.rates.rotate_right(1);
             self.rates[0] = 0.0;
         }
+        let has_filled_path = std::mem::take(&mut self.has_filled_path);
         self.phase = match self.phase {
-            Phase::Startup { .. } if self.is_congested => Phase::Drain,
+            Phase::Startup { .. } if congested.is_some() => Phase::Drain,
             Phase::Startup { .. } if rate >= self.known_rate * 1.25 => {
                 self.known_rate = rate;
                 Phase::Startup { flat_rounds: 0 }
             }
-            Phase::Startup { .. } if was_underused => self.phase,
+            Phase::Startup { .. } if was_underused && !is_large => self.phase,
             Phase::Startup { flat_rounds: 2.. } => Phase::Drain,
             Phase::Startup { flat_rounds } => Phase::Startup {
                 flat_rounds: flat_rounds + 1,
             },
+            // The pacer of QUIC loses the time by which its timer is late, which can cancel the gain.
+            Phase::Cruise { round: 0 }
+                if !has_filled_path && !was_underused && self.probe_gain < 2.0 =>
+            {
+                self.probe_gain *= 1.1;
+                self.phase
+            }
             // The result of round 0 has arrived. While the rate grows, the next attempt follows at once.
             Phase::Cruise { round } if round >= 7 || round == 1 && rate > self.known_rate * 1.1 => {
+                self.probe_gain = PROBE_GAIN;
                 self.known_rate = rate;
                 Phase::Cruise { round: 0 }
             }
@@ -182,11 +271,16 @@ impl Bbr {
         self.rates.into_iter().fold(0.0, f64::max)
     }
 
+    fn round_trip(&self) -> Duration {
+        self.min_rtt
+            .map_or(Duration::ZERO, |(rtt, _)| rtt)
+            .max(SCHEDULING_DELAY)
+    }
+
     /// Returns a multiple of the bytes that the path holds without a queue.
     fn path_bytes(&self, factor: f64) -> u64 {
-        let rtt = self.min_rtt.map_or(Duration::ZERO, |(rtt, _)| rtt);
-        let bytes = self.rate() * rtt.max(SCHEDULING_DELAY).as_secs_f64() * factor;
-        (bytes as u64).max(MIN_WINDOW_BYTES)
+        let bytes = self.rate() * self.round_trip().as_secs_f64() * factor;
+        (bytes as u64).max(MIN_WINDOW_BYTES >> u8::from(self.ceiling.is_congested()))
     }
 
     /// Returns the bytes per second to send, or `None` while only the window limits them.
@@ -195,13 +289,22 @@ impl Bbr {
         let gain = match self.phase {
             Phase::Startup { .. } => STARTUP_GAIN,
             Phase::Drain => 1.0 / STARTUP_GAIN,
-            Phase::Cruise { round: 0 } => 1.25,
+            Phase::Cruise { round: 0 } => self.probe_gain,
             Phase::Cruise { round: 1 } => 0.75,
             Phase::Cruise { .. } | Phase::Measure { .. } => 0.99,
         };
-        // The smallest window may always be sent within a round trip.
-        let least = MIN_WINDOW_BYTES as f64 / rtt.as_secs_f64().clamp(1e-3, 1.0);
-        Some((self.rate().max(least) * gain) as u64)
+        let least = match self.phase {
+            // Small calls give rates that are far too low.
+            Phase::Startup { .. } => {
+                INITIAL_WINDOW_BYTES as f64 / rtt.as_secs_f64().clamp(1e-3, 1.0)
+            }
+            _ => 0.0,
+        };
+        Some(
+            self.ceiling
+                .apply(self.rate().max(least) * gain)
+                .max(MIN_RATE) as u64,
+        )
     }
 }
 
@@ -210,6 +313,10 @@ impl Controller for Bbr {
         // Time without packets in flight is not part of any rate.
         if self.in_flight_bytes == 0 {
             (self.delivery.acked_at, self.delivery.sent_at) = (now, now);
+        }
+        if self.phase == (Phase::Cruise { round: 0 }) {
+            self.has_filled_path |= self.in_flight_bytes as f64
+                >= 1.15 * self.rate() * self.round_trip().as_secs_f64() + f64::from(bytes);
         }
         self.in_flight_bytes += u64::from(bytes);
         self.delivery.is_underused = self.delivery.bytes < self.underused_until_bytes;
@@ -239,27 +346,40 @@ impl Controller for Bbr {
 
     fn on_congestion_event(
         &mut self,
-        _: Instant,
-        _: Instant,
+        now: Instant,
+        sent: Instant,
         is_persistent: bool,
         is_ecn: bool,
         lost_bytes: u64,
         _: u64,
     ) {
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(lost_bytes);
-        self.lost_in_round_bytes += lost_bytes;
-        // A router has marked a packet, which is never random.
-        self.is_congested |= is_ecn;
+        self.has_filled_path = true;
         if is_persistent {
-            self.window_bytes = MIN_WINDOW_BYTES;
+            self.window_bytes = MIN_WINDOW_BYTES / 2;
         }
+        if is_ecn {
+            self.ceiling.on_marked(now, sent, self.rate().max(MIN_RATE));
+        } else {
+            self.window_bytes = self
+                .window_bytes
+                .saturating_sub(lost_bytes)
+                .max(MIN_WINDOW_BYTES / 2);
+            if now > self.outage_ended_at + 2 * self.round_trip() {
+                self.ceiling.on_lost(now, lost_bytes);
+            }
+        }
+    }
+
+    fn on_cwnd_limited(&mut self) {
+        self.has_filled_path = true;
     }
 
     fn on_mtu_update(&mut self, _mtu: u16) {}
 
     fn window(&self) -> u64 {
         match self.phase {
-            Phase::Measure { .. } => self.window_bytes.min(self.path_bytes(0.5)),
+            Phase::Measure { window_bytes, .. } => self.window_bytes.min(window_bytes),
             _ => self.window_bytes,
         }
     }
@@ -276,7 +396,7 @@ impl Controller for Bbr {
     }
 
     fn initial_window(&self) -> u64 {
-        MIN_WINDOW_BYTES
+        INITIAL_WINDOW_BYTES
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
@@ -285,16 +405,31 @@ impl Controller for Bbr {
 }
 
 /// Ten packets, the initial window of RFC 9002.
-const MIN_WINDOW_BYTES: u64 = 14_720;
+const INITIAL_WINDOW_BYTES: u64 = 14_720;
+
+/// Four packets, so that a peer that acknowledges every second packet keeps the path busy. Congestion halves it.
+const MIN_WINDOW_BYTES: u64 = 5888;
+
+/// Bytes per second. QUIC also paces acknowledgements, which must not look like silence.
+const MIN_RATE: f64 = 900.0;
+
+/// Longest interval between batches of acknowledgements that the window covers.
+const MAX_BATCH_TIME: Duration = Duration::from_millis(200);
 
 /// 2 / ln 2, the smallest gain that doubles the rate of delivery in each round.
 const STARTUP_GAIN: f64 = 2.885;
 
+const PROBE_GAIN: f64 = 1.25;
+
 /// Number of rounds for which a measured rate counts. One cycle of [`Phase::Cruise`] has eight.
 const RATE_ROUNDS: usize = 10;
 
-/// A round is congested if it loses one byte for this many delivered bytes.
-const CONGESTED_SHARE: u64 = 4;
+/// Longest time for which a policer drops all packets.
+const MAX_POLICED_TIME: Duration = Duration::from_secs(1);
+
+/// Bytes from which a round can end the startup. QUIC reports a sender that waits for the window of its
+/// stream as idle, and that sender would keep its bursts at three times the rate of the path.
+const LARGE_ROUND_BYTES: u64 = 1 << 20;
 
 const MIN_RTT_LIFETIME: Duration = Duration::from_secs(10);
 
@@ -302,99 +437,3 @@ const MEASURE_TIME: Duration = Duration::from_millis(200);
 
 /// Time that the window covers on a shorter path, because busy processes acknowledge packets late.
 const SCHEDULING_DELAY: Duration = Duration::from_millis(10);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A sender with unlimited data, and a bottleneck with a queue of one second.
-    struct Path {
-        bbr: Bbr,
-        now: Instant,
-        free_at: Instant,
-        /// Time of the acknowledgement or loss of each packet, its send time, and whether it is lost.
-        packets: VecDeque<(Instant, Instant, bool)>,
-        credit_bytes: f64,
-        random: u64,
-    }
-
-    const PACKET_BYTES: u16 = 1400;
-    const TICK: Duration = Duration::from_millis(1);
-
-    impl Path {
-        fn new() -> Self {
-            let now = Instant::now();
-            Self {
-                bbr: Bbr::new(now),
-                now,
-                free_at: now,
-                packets: VecDeque::new(),
-                credit_bytes: 0.0,
-                random: 1,
-            }
-        }
-
-        /// Returns the used share of the rate, and the mean delay in the queue in round trips.
-        fn run(&mut self, seconds: u32, mbit: u32, rtt_ms: u32, loss_percent: u64) -> (f64, f64) {
-            let (bytes, rtt) = (u64::from(PACKET_BYTES), TICK * rtt_ms);
-            let each = Duration::from_micros(bytes * 8) / mbit;
-            let (mut delivered, mut queued) = (0_u32, Duration::ZERO);
-            for _ in 0..seconds * 1000 {
-                self.now += TICK;
-                let now = self.now;
-                while self.packets.front().is_some_and(|it| it.0 <= now) {
-                    let (_, sent, is_lost) = self.packets.pop_front().unwrap();
-                    if is_lost {
-                        self.bbr
-                            .on_congestion_event(now, sent, false, false, bytes, 0);
-                    } else {
-                        self.bbr.acked(now, sent, bytes);
-                        delivered += 1;
-                    }
-                }
-                let rate = self.bbr.pacing_rate().unwrap_or(u64::MAX) as f64;
-                self.credit_bytes = self.credit_bytes.min(bytes as f64) + rate * TICK.as_secs_f64();
-                while self.credit_bytes >= bytes as f64
-                    && self.bbr.in_flight_bytes + bytes <= self.bbr.window()
-                {
-                    self.credit_bytes -= bytes as f64;
-                    self.bbr.on_packet_sent(now, PACKET_BYTES, 0);
-                    self.random = self.random * 48_271 % 0x7fff_ffff;
-                    let is_lost = self.random % 100 < loss_percent
-                        || self.free_at > now + Duration::from_secs(1);
-                    self.free_at = self.free_at.max(now) + each * u32::from(!is_lost);
-                    self.packets.push_back((self.free_at + rtt, now, is_lost));
-                }
-                queued += self.free_at.saturating_duration_since(now);
-            }
-            let share = (each * delivered).as_secs_f64() / f64::from(seconds);
-            (share, (queued / (seconds * 1000)).div_duration_f64(rtt))
-        }
-    }
-
-    #[test]
-    fn the_path_is_filled_with_a_short_queue_despite_random_losses() {
-        for (mbit, rtt_ms, loss) in [(100, 20, 0), (100, 300, 0), (100, 100, 5), (2, 600, 10)] {
-            let mut path = Path::new();
-            path.run(10, mbit, rtt_ms, loss);
-            let (share, queue) = path.run(25, mbit, rtt_ms, loss);
-            assert!(
-                share > 0.85 && queue < 0.3,
-                "{mbit} {rtt_ms} {loss}: {share} {queue}"
-            );
-        }
-    }
-
-    #[test]
-    fn the_rate_follows_changes_of_the_path() {
-        let mut path = Path::new();
-        for (mbit, rtt_ms) in [(50, 40), (5, 40), (100, 40), (100, 200), (20, 20)] {
-            path.run(25, mbit, rtt_ms, 1);
-            let (share, queue) = path.run(10, mbit, rtt_ms, 1);
-            assert!(
-                share > 0.85 && queue < 1.1,
-                "{mbit} {rtt_ms}: {share} {queue}"
-            );
-        }
-    }
-}

@@ -1,6 +1,8 @@
 //! [`Congestion`]: the choice of the congestion control.
 
 mod bbr;
+mod ceiling;
+mod meter;
 mod persist;
 
 use std::{str::FromStr, sync::Arc};
@@ -20,10 +22,10 @@ pub enum Congestion {
     Auto,
     /// Slows down at every loss, like most TCP senders.
     Cubic,
-    /// Sends at the measured rate of the path, like BBR in Linux. It keeps queues short and tolerates
-    /// random losses, but can take more than its share from CUBIC senders behind a short queue.
+    /// Sends at the measured rate of the path, like BBR in Linux. It keeps queues short, tolerates
+    /// random losses, and slows down for policers and for ECN.
     Bbr,
-    /// The third version of BBR, from iroh. It tolerates 2 % of loss.
+    /// The third version of BBR, from iroh. It tolerates 2 % of loss, and ignores ECN.
     Bbr3,
 }
 
@@ -70,6 +72,8 @@ impl Distance {
         }
     }
 }
+
+pub(super) const FAR_LOSS_THRESHOLDS: (u32, f32) = bbr::LOSS_THRESHOLDS;
 
 pub(super) type Factory = Arc<dyn ControllerFactory + Send + Sync>;
 

@@ -3,11 +3,14 @@
 //! In an outage, no acknowledgement frees the window, and keep-alives wait behind it. Only the
 //! probes of QUIC are then sent, whose interval grows to ten seconds within half a minute. A
 //! connection would stay silent for that long after the outage.
+//!
+//! The wrapper also feeds the [`Meter`], whose rate appears as `bandwidth_estimate` in the statistics of the path.
 
 use std::{any::Any, sync::Arc, time::Duration};
 
 use iroh::endpoint::{Controller, ControllerFactory, ControllerMetrics, RttEstimator};
 
+use super::meter::Meter;
 use crate::platform::QuicInstant as Instant;
 
 /// Wraps each controller of a factory.
@@ -19,6 +22,7 @@ impl ControllerFactory for PersistFactory {
             inner: Arc::clone(&self.0).build(now, mtu),
             in_flight_bytes: 0,
             sent_at: now,
+            meter: Meter::default(),
         })
     }
 }
@@ -28,6 +32,7 @@ struct Persist {
     inner: Box<dyn Controller>,
     in_flight_bytes: u64,
     sent_at: Instant,
+    meter: Meter,
 }
 
 impl Controller for Persist {
@@ -55,6 +60,7 @@ impl Controller for Persist {
         largest: Option<u64>,
     ) {
         self.in_flight_bytes = in_flight;
+        self.meter.on_end_acks(now, !app_limited);
         self.inner.on_end_acks(now, in_flight, app_limited, largest);
     }
 
@@ -75,6 +81,7 @@ impl Controller for Persist {
         app_limited: bool,
         rtt: &RttEstimator,
     ) {
+        self.meter.on_acked(bytes);
         self.inner
             .on_ack(now, sent, bytes, number, app_limited, rtt);
     }
@@ -93,6 +100,7 @@ impl Controller for Persist {
     }
 
     fn on_packet_lost(&mut self, bytes: u16, number: u64, now: Instant) {
+        self.meter.on_lost(now, bytes.into());
         self.inner.on_packet_lost(bytes, number, now);
     }
 
@@ -109,7 +117,17 @@ impl Controller for Persist {
     }
 
     fn metrics(&self) -> ControllerMetrics {
-        self.inner.metrics()
+        let mut metrics = self.inner.metrics();
+        metrics.bandwidth_estimate = self.meter.rate();
+        if self
+            .meter
+            .muted_until()
+            .is_some_and(|it| Instant::now() < it)
+        {
+            // Unlike the window, pacing also holds acknowledgements and probes back.
+            metrics.pacing_rate = Some(1);
+        }
+        metrics
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {

@@ -1,0 +1,124 @@
+//! [`Reminders`]: makes iroh reconsider the paths of a connection.
+//!
+//! iroh opens, selects and closes all paths. But it selects only when a path or a connection is added or
+//! removed, and it tries a lost direct path once a minute (`remote_state.rs` of iroh 1.4).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use iroh::endpoint::Connection;
+
+use crate::platform::{Instant, sleep, spawn, timeout};
+use crate::transport::iroh::handle::{Dial, EndpointHandle};
+
+#[derive(Debug, Default)]
+pub(crate) struct Reminders {
+    was_direct: bool,
+    /// Number of the server's requests for a selection that were handled.
+    requests: u64,
+    /// Number of reminders without the expected effect.
+    attempts: u32,
+    last: Option<Instant>,
+}
+
+impl Reminders {
+    /// Checks the paths, about once a second. Returns whether the selected one is too narrow for QUIC.
+    pub(in crate::transport::iroh) fn check(
+        &mut self,
+        connection: &Connection,
+        dialled: Option<(&EndpointHandle, &Dial)>,
+        is_silent: bool,
+    ) -> bool {
+        let paths = connection.paths();
+        let Some(selected) = paths.iter().max_by_key(|it| it.is_selected()) else {
+            return false;
+        };
+        let is_direct = paths.iter().any(|it| it.is_ip());
+        self.was_direct |= is_direct;
+        if let Some((endpoint, _)) = dialled.filter(|_| is_silent && self.was_direct && !is_direct)
+        {
+            endpoint.punch_holes();
+        }
+        if is_direct && !is_silent && paths.iter().any(|it| it.is_relay()) {
+            let rates = paths
+                .iter()
+                .map(|it| (it.is_relay(), it.stats().bandwidth_estimate));
+            let is_wrong =
+                cfg!(feature = "relay-fallback") && prefers_relay(rates) != selected.is_relay();
+            self.select(connection, dialled, is_wrong);
+        }
+        selected.stats().bandwidth_estimate == Some(0)
+    }
+
+    /// Opens a short connection, after which both sides select again. A server asks for it with a datagram.
+    fn select(
+        &mut self,
+        connection: &Connection,
+        dialled: Option<(&EndpointHandle, &Dial)>,
+        is_wrong: bool,
+    ) {
+        if !is_wrong {
+            self.attempts = 0;
+        }
+        let requests = dialled.map_or(0, |_| connection.stats().frame_rx.datagram);
+        // An endpoint of the program may have another rule, so the pauses grow.
+        let pause = PAUSE * (1 << (self.attempts / 3).min(10));
+        if !is_wrong && requests == self.requests
+            || self.last.is_some_and(|it| it.elapsed() < pause)
+        {
+            return;
+        }
+        (self.requests, self.attempts, self.last) =
+            (requests, self.attempts + 1, Some(Instant::now()));
+        let peer = connection.remote_id();
+        tracing::debug!(%peer, "another path may be faster");
+        match dialled.map(|(endpoint, dial)| (endpoint.clone(), dial.clone())) {
+            None => _ = connection.send_datagram(Bytes::from_static(&[0])),
+            Some((endpoint, dial)) => {
+                _ = spawn(async move {
+                    let _connection = timeout(3 * PAUSE, endpoint.dial(peer.into(), &dial)).await;
+                    // The server completes its handshake later.
+                    sleep(PAUSE).await;
+                })
+            }
+        }
+    }
+}
+
+/// Returns whether data should take the relay, given each path's kind and bits per second.
+///
+/// A throttled path looks like a slow link. The relay is therefore tried, and kept unless it is slow too.
+pub(super) fn prefers_relay(paths: impl Iterator<Item = (bool, Option<u64>)>) -> bool {
+    let mut rates = [None; 2];
+    for (is_relay, rate) in paths {
+        rate.inspect(|it| *rates[usize::from(is_relay)].get_or_insert(0) += it);
+    }
+    let [direct, relay]: [Option<u64>; 2] = rates;
+    direct.is_some_and(|direct| direct < SLOW_RATE && relay.is_none_or(|it| it > 2 * direct))
+}
+
+/// Bits per second below which a direct path may be throttled.
+const SLOW_RATE: u64 = 512_000;
+
+const PAUSE: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_relay_is_kept_only_if_it_is_much_faster_than_a_slow_path() {
+        for (direct, relay, expected) in [
+            (None, None, false),
+            (Some(32_000), None, true),
+            (Some(32_000), Some(4_000_000), true),
+            (Some(64_000), Some(70_000), false),
+            (Some(600_000), Some(4_000_000), false),
+        ] {
+            assert_eq!(
+                prefers_relay([(false, direct), (false, None), (true, relay)].into_iter()),
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! [`Tokens`]: decides which relay receives which token.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use iroh::{EndpointAddr, RelayUrl, TransportAddr};
+
+use crate::status::{Result, Status};
+
+#[derive(Clone, Default)]
+pub(super) struct Tokens {
+    /// By the scheme, the host and the port of their relay.
+    bound: BTreeMap<String, String>,
+    pub(super) unbound: Option<String>,
+}
+
+impl Tokens {
+    pub(super) fn bind(&mut self, relay: &RelayUrl, token: String) {
+        self.bound.insert(origin(relay), token);
+    }
+
+    /// Moves the token of a URL, if it has one.
+    pub(super) fn take_from(&mut self, relay: &mut RelayUrl) {
+        if let Some((_, token)) = relay.query_pairs().find(|(key, _)| key == KEY) {
+            self.bound
+                .entry(origin(relay))
+                .or_insert_with(|| token.into_owned());
+            *relay = without_token(relay);
+        }
+    }
+
+    /// Returns the token for a relay that is configured, or that only a ticket names.
+    pub(super) fn of(&self, relay: &RelayUrl, is_configured: bool) -> Option<&String> {
+        let host = relay
+            .host_str()
+            .unwrap_or_default()
+            .trim_matches(['[', ']', '.']);
+        let is_local = host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+        let is_safe = is_configured || is_local || relay.scheme() == "https";
+        self.bound
+            .get(&origin(relay))
+            .or_else(|| self.unbound.as_ref().filter(|_| is_safe))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.bound.is_empty() && self.unbound.is_none()
+    }
+}
+
+pub(super) fn parse(token: &str) -> Result<String> {
+    let token = token.trim_start_matches('\u{feff}').trim();
+    if token.is_empty() {
+        return Err(Status::invalid_argument("the token of the relays is empty"));
+    }
+    if !token.bytes().all(|it| it == b' ' || it.is_ascii_graphic()) {
+        return Err(Status::invalid_argument(
+            "the token of a relay must be one line of printable ASCII characters",
+        ));
+    }
+    Ok(token.to_owned())
+}
+
+pub(super) fn without_token(relay: &RelayUrl) -> RelayUrl {
+    let mut url = (**relay).clone();
+    if relay.query_pairs().any(|(key, _)| key == KEY) {
+        url.set_query(None);
+        for (key, value) in relay.query_pairs().filter(|(key, _)| key != KEY) {
+            url.query_pairs_mut().append_pair(&key, &value);
+        }
+    }
+    url.into()
+}
+
+/// Removes the tokens of the relays that `is_meant` selects.
+pub(super) fn without_tokens(
+    address: EndpointAddr,
+    is_meant: impl Fn(&RelayUrl) -> bool,
+) -> EndpointAddr {
+    EndpointAddr::from_parts(
+        address.id,
+        address.addrs.into_iter().map(|path| match path {
+            TransportAddr::Relay(relay) if is_meant(&relay) => {
+                TransportAddr::Relay(without_token(&relay))
+            }
+            path => path,
+        }),
+    )
+}
+
+fn origin(relay: &RelayUrl) -> String {
+    let host = relay.host_str().unwrap_or_default().trim_end_matches('.');
+    format!("{} {host} {:?}", relay.scheme(), relay.port())
+}
+
+/// Parameter of a URL in which relays accept their token.
+const KEY: &str = "token";
