@@ -75,7 +75,7 @@ impl Target {
                 let (mut rows, mut result) = (vec![["NAME", "TARGET"].map(String::from)], Ok(()));
                 for name in targets.names() {
                     match targets.get(&name) {
-                        Ok(saved) => rows.push([name, saved.target]),
+                        Ok(saved) => rows.push([name, without_tokens(saved.target)]),
                         Err(error) => result = result.and(Err(error)),
                     }
                 }
@@ -86,5 +86,13 @@ impl Target {
                 output.result(&json, table(rows)).and(result)
             }
         }
+    }
+}
+
+/// Removes the tokens of relays, which tickets of earlier releases may contain.
+fn without_tokens(target: String) -> String {
+    match target.parse::<blixard_rpc::transport::iroh::IrohPeer>() {
+        Ok(peer) if peer.address().relay_urls().any(|it| it.query().is_some()) => peer.ticket(),
+        _ => target,
     }
 }

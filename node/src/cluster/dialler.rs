@@ -25,6 +25,7 @@ pub struct Dialler {
     grpc: Option<(GrpcConnector, Pool<GrpcConnector>)>,
     preference: Migration,
     endpoint: Option<Endpoint>,
+    network: NetworkConfig,
 }
 
 impl Dialler {
@@ -80,6 +81,7 @@ impl Dialler {
             grpc: grpc.map(|it| (it.clone(), Pool::new(it))),
             preference: Migration::default(),
             endpoint: endpoint.cloned(),
+            network: network.cloned().unwrap_or_default(),
         })
     }
 
@@ -141,7 +143,7 @@ impl Dialler {
         let has_relay = self
             .endpoint
             .as_ref()
-            .is_some_and(|it| it.addr().relay_urls().next().is_some());
+            .is_some_and(|it| self.network.address(it).relay_urls().next().is_some());
         let Some(address) = member.iroh.filter(|_| !has_relay) else {
             return Ok(());
         };

@@ -85,6 +85,20 @@ fn calls_survive_a_firewall_that_rejects_packets() {
 }
 
 #[test]
+fn a_new_call_outlasts_a_firewall_that_rejects_packets() {
+    in_lab(&[], || {
+        each([()], |(), client, server| {
+            let (_serving, ticket) = serve(server, "");
+            let calls = transfer(client, &format!("PAUSE=6 roamer put {ticket} 1"));
+            client.router.run("nft add rule lab passing reject");
+            sleep(13 * SECOND);
+            client.heal();
+            assert!(calls.line().starts_with("Ok"));
+        })
+    });
+}
+
+#[test]
 fn a_killed_server_on_the_local_network_ends_its_calls() {
     in_lab(&[], || {
         let server = Site::public();

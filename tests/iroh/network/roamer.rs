@@ -72,7 +72,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         [direction @ ("put" | "get"), ticket, kib] => {
             let (client, bytes) = (dial(ticket).await?, kib.parse::<u32>()? * 1024);
             println!("calling");
-            sleep(Duration::from_secs(3)).await;
+            sleep(Duration::from_secs(
+                env::var("PAUSE").map_or(Ok(3), |it| it.parse())?,
+            ))
+            .await;
             for _ in 0..2 {
                 let moved = match direction {
                     "put" => client.take(vec![7; bytes as usize].into()).await,

@@ -69,6 +69,7 @@ async fn watch(list: Weak<List>, link: impl Link, budget: Budget, mut charge: Ch
     // QUIC announces room only when an eighth of the window is free.
     let room_for = |bytes: usize| (bytes.saturating_sub(FREE_BYTES) / 7).saturating_mul(8);
     let (mut counted, mut held, mut granted, mut blocked) = ((0, 0), 0_usize, 0_usize, 0);
+    let (mut buffered, mut overdrawn) = (0_usize, 0);
     loop {
         sleep(INTERVAL).await;
         let Some(list) = list.upgrade() else { return };
@@ -87,15 +88,24 @@ async fn watch(list: Weak<List>, link: impl Link, budget: Budget, mut charge: Ch
         let most = unread.len().saturating_mul(stream_bytes);
         held = held.saturating_add(received).saturating_sub(read).min(most);
 
-        // Credit cannot be taken back. It counts while the peer has enough streams to use it.
-        let usable = granted.min(room_for(
-            budget.readers().load(Relaxed).saturating_mul(stream_bytes),
-        ));
-        if let Err(exceeded) = charge.set(usable) {
-            return link.close(CloseCode::Shutdown, no_room(exceeded).message());
+        // Credit cannot be taken back, and the peer may use it on any stream.
+        let capacity = budget.readers().load(Relaxed).saturating_mul(stream_bytes);
+        buffered = buffered
+            .saturating_add(received)
+            .saturating_sub(read)
+            .min(capacity);
+        let used = granted.min(room_for(buffered));
+        if let Err(exceeded) = charge.set(used) {
+            overdrawn += 1;
+            if overdrawn > BLOCKED_CHECKS {
+                return link.close(CloseCode::Shutdown, no_room(exceeded).message());
+            }
+            evict(&link, &unread, exceeded);
+            continue;
         }
+        overdrawn = 0;
         let mut grant = |bytes| {
-            let room = room_for(bytes).max(usable);
+            let room = room_for(bytes).max(used);
             charge.set(room).map(|()| room)
         };
         match grant(held.saturating_mul(2).min(most)).or_else(|_| grant(held)) {
@@ -109,17 +119,19 @@ async fn watch(list: Weak<List>, link: impl Link, budget: Budget, mut charge: Ch
                 };
                 if blocked >= BLOCKED_CHECKS {
                     blocked = 0;
-                    let (status, count) = (no_room(exceeded), unread.len().div_ceil(4));
-                    tracing::warn!(peer = %link.peer(), count, %status, "ended uploads");
-                    unread
-                        .iter()
-                        .rev()
-                        .take(count)
-                        .for_each(|it| _ = it.evicted.set(status.clone()));
+                    evict(&link, &unread[unread.len() * 3 / 4..], exceeded);
                 }
             }
         }
         link.widen(granted);
+    }
+}
+
+fn evict(link: &impl Link, uploads: &[Arc<Upload>], exceeded: Exceeded) {
+    let status = no_room(exceeded);
+    tracing::warn!(peer = %link.peer(), count = uploads.len(), %status, "ended uploads");
+    for upload in uploads {
+        let _ = upload.evicted.set(status.clone());
     }
 }
 

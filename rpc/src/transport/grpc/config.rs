@@ -155,9 +155,11 @@ impl KeepAlive {
         }
     }
 
-    /// Returns the limit of silence. A longer timeout of the pings raises its default.
+    /// Returns the limit of silence. A longer timeout of the pings raises it.
     pub(super) fn limit(pings: Option<Self>, max_silence: Option<Duration>) -> Duration {
-        max_silence.unwrap_or_else(|| pings.map_or(MAX_SILENCE, |it| it.timeout.max(MAX_SILENCE)))
+        max_silence
+            .unwrap_or(MAX_SILENCE)
+            .max(pings.map_or(Duration::ZERO, |it| it.timeout))
     }
 }
 

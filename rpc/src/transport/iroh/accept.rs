@@ -143,11 +143,8 @@ impl IrohServer {
     /// By default, a client that was killed is detected within five seconds where this is possible. All other silent clients are given up
     /// after [`ROAMING_TIMEOUT`](super::ROAMING_TIMEOUT), because they may be paused, or their network may return.
     ///
-    /// Set this time if clients pause or change their network behind a router that translates addresses within a private network. Such a router
-    /// answers in the same way for a client that is temporarily away and for one that was killed.
-    ///
     /// A shorter time releases the resources of calls sooner, but cancels the calls of devices that need longer to change their network. A
-    /// longer time has an effect only if both endpoints allow it (`max_idle_timeout` in their QUIC settings).
+    /// longer time must also be set on the clients. An endpoint without a `NetworkConfig` must allow it in its `max_idle_timeout`.
     ///
     /// # Panics
     /// Panics if the server was cloned.

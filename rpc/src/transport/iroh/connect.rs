@@ -8,6 +8,7 @@ use iroh::{
     endpoint::{ConnectError, ConnectOptions, VarInt},
 };
 
+use super::port::{PROBES, is_closed};
 use super::{
     accept::IrohServer,
     config::{FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN, ROAMING_TIMEOUT},
@@ -261,10 +262,23 @@ impl IrohConnector {
         let may_wait = self.timeout.is_none() && outage > limit;
         sleep(limit / 4).await;
         let ports = peer.ip_addrs().filter(|_| may_wait).take(MAX_CHECKS);
+        // An established TCP connection would outlast the reports of a firewall.
+        let known = self.endpoint.current().remote_info(peer.id).await;
+        let is_connected = known.is_some_and(|it| {
+            it.addrs()
+                .any(|it| matches!(it.usage(), iroh::endpoint::TransportAddrUsage::Active))
+        });
+        let is_gone = |port| async move {
+            if is_connected {
+                is_closed(port, PROBES).await
+            } else {
+                is_refused(port).await
+            }
+        };
         let left = self.timeout.map_or(Duration::MAX, |_| limit - limit / 4);
         let (relays, ports) = tokio::join!(
             timeout(left, self.check(relays)),
-            join_all(ports.copied().map(is_refused))
+            join_all(ports.copied().map(is_gone))
         );
         let relays = relays.unwrap_or_default();
         let faults = || relays.iter().map(|(_, checked)| checked.as_ref().err());

@@ -10,6 +10,7 @@ use crate::status::{Result, Status};
 pub(super) struct Tokens {
     /// By the scheme, the host and the port of their relay.
     bound: BTreeMap<String, String>,
+    in_urls: BTreeMap<String, String>,
     pub(super) unbound: Option<String>,
 }
 
@@ -21,9 +22,7 @@ impl Tokens {
     /// Moves the token of a URL, if it has one.
     pub(super) fn take_from(&mut self, relay: &mut RelayUrl) {
         if let Some((_, token)) = relay.query_pairs().find(|(key, _)| key == KEY) {
-            self.bound
-                .entry(origin(relay))
-                .or_insert_with(|| token.into_owned());
+            self.in_urls.insert(origin(relay), token.into_owned());
             *relay = without_token(relay);
         }
     }
@@ -36,13 +35,18 @@ impl Tokens {
             .trim_matches(['[', ']', '.']);
         let is_local = host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
         let is_safe = is_configured || is_local || relay.scheme() == "https";
-        self.bound
-            .get(&origin(relay))
-            .or_else(|| self.unbound.as_ref().filter(|_| is_safe))
+        let [bound, in_url] = [&self.bound, &self.in_urls].map(|it| it.get(&origin(relay)));
+        let unbound = self.unbound.as_ref().filter(|_| is_safe);
+        // The token in an old ticket may have been replaced.
+        bound.or(if is_configured {
+            in_url.or(unbound)
+        } else {
+            unbound.or(in_url)
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.bound.is_empty() && self.unbound.is_none()
+        self.bound.is_empty() && self.in_urls.is_empty() && self.unbound.is_none()
     }
 }
 
@@ -93,3 +97,22 @@ fn origin(relay: &RelayUrl) -> String {
 
 /// Parameter of a URL in which relays accept their token.
 const KEY: &str = "token";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_token_replaces_that_of_an_old_ticket() {
+        let mut tokens = Tokens {
+            unbound: Some("new".to_owned()),
+            ..Tokens::default()
+        };
+        let mut relay = "https://relay.example?token=old".parse().unwrap();
+        tokens.take_from(&mut relay);
+        assert_eq!(
+            [false, true].map(|it| tokens.of(&relay, it).unwrap()),
+            ["new", "old"]
+        );
+    }
+}

@@ -136,7 +136,15 @@ impl Net {
             IpAddr::V4(ip) => !ip.is_private() && !ip.is_loopback(),
             IpAddr::V6(ip) => !ip.is_unique_local() && !ip.is_loopback(),
         };
-        if self.endpoint.addr().relay_urls().next().is_some() || address.ip_addrs().any(is_public) {
+        if self
+            .endpoint
+            .addr()
+            .relay_urls()
+            .chain(address.relay_urls())
+            .next()
+            .is_some()
+            || address.ip_addrs().any(is_public)
+        {
             options = options.with_additional_alpns(vec![FAR_ALPN.to_vec()]);
         }
         let dialling = async {

@@ -55,6 +55,13 @@ impl Providers {
         self
     }
 
+    /// Returns the configured form of a relay's URL. Earlier releases report it with a token.
+    fn relay(&self, named: &RelayUrl) -> Option<&RelayUrl> {
+        self.relays
+            .iter()
+            .find(|it| it.origin() == named.origin() && it.path() == named.path())
+    }
+
     /// Returns the configured addresses of a provider that a caller has named.
     ///
     /// # Errors
@@ -70,8 +77,10 @@ impl Providers {
         };
         for address in named.addrs {
             match address {
-                TransportAddr::Relay(relay) if self.relays.contains(&relay) => {
-                    provider = provider.with_relay_url(relay);
+                TransportAddr::Relay(relay) if self.relay(&relay).is_some() => {
+                    provider
+                        .addrs
+                        .extend(self.relay(&relay).cloned().map(TransportAddr::Relay));
                 }
                 address if provider.addrs.contains(&address) => {}
                 address => {

@@ -350,7 +350,9 @@ impl GrpcConnector {
         let max_silence = KeepAlive::limit(self.keep_alive, self.max_silence);
         let tcp = Tcp::watch(io, max_silence, 1);
         // Where the system does not report a silence, only pings can make a server suspect.
-        let needs_pings = || tcp.as_ref().is_some_and(|it| it.silence().is_none());
+        // A program that sets a limit also means a server whose process hangs.
+        let needs_pings =
+            || self.max_silence.is_some() || tcp.as_ref().is_some_and(|it| it.silence().is_none());
         Settings {
             origin: Origin {
                 scheme: Some(peer.scheme.clone()),

@@ -36,8 +36,8 @@ pub(crate) struct KeepAliveMonitor {
     pings: PingPong,
     /// Expires at the end of the permitted silence, or at the end of the time for a response.
     timer: Pin<Box<Sleep>>,
-    /// Whether the peer must give a sign of life before the timer expires.
-    must_answer: bool,
+    /// Time by which the peer must give a sign of life.
+    answer_by: Option<Instant>,
     /// Time of the unanswered ping. `h2` allows one ping at a time.
     pinged_at: Option<Instant>,
     receive_buffer: Arc<ReceiveBuffer>,
@@ -58,7 +58,7 @@ impl KeepAliveMonitor {
             config,
             pings,
             timer: Box::pin(sleep(config.interval)),
-            must_answer: false,
+            answer_by: None,
             pinged_at: None,
             receive_buffer: Arc::clone(receive_buffer),
             seen: receive_buffer.traffic().signs_of_life(),
@@ -87,19 +87,20 @@ impl KeepAliveMonitor {
     /// Returns for how long the peer has owed a sign of life.
     pub(super) fn unanswered_for(&self) -> Duration {
         let is_silent =
-            self.must_answer && self.receive_buffer.traffic().signs_of_life() == self.seen;
+            self.answer_by.is_some() && self.receive_buffer.traffic().signs_of_life() == self.seen;
         self.pinged_at
             .filter(|_| is_silent)
             .map_or(Duration::ZERO, |it| it.elapsed())
     }
 
     /// Completes when the peer has failed to respond in time. `has_calls` is whether a call is in flight.
-    /// The monitor pauses while `is_cut_off` returns true.
+    /// While `is_cut_off` returns true, no ping is sent and the timeout starts anew: after an outage, the
+    /// response can wait for the back-off of the peer's TCP.
     pub(crate) fn poll_lost(
         &mut self,
         cx: &mut Context<'_>,
         has_calls: bool,
-        is_cut_off: impl Fn() -> bool,
+        is_cut_off: Option<&dyn Fn() -> bool>,
     ) -> Poll<()> {
         loop {
             if let Some(at) = self
@@ -116,12 +117,19 @@ impl KeepAliveMonitor {
                 self.tolerate_silence();
                 continue;
             }
-            if is_cut_off() {
-                self.wait(Duration::from_secs(3));
+            let step = is_cut_off.map_or(Duration::MAX, |_| Duration::from_secs(3));
+            let (now, timeout) = (Instant::now(), self.config.timeout);
+            if is_cut_off.is_some_and(|it| it()) {
+                self.answer_by = self.answer_by.map(|_| crate::platform::after(now, timeout));
+                self.wait(step);
                 continue;
             }
-            if self.must_answer {
-                return Poll::Ready(());
+            if let Some(answer_by) = self.answer_by {
+                if answer_by <= now {
+                    return Poll::Ready(());
+                }
+                self.wait(step.min(answer_by - now));
+                continue;
             }
             if self.pinged_at.is_none() {
                 let forbidden = self.forbidden_for(has_calls);
@@ -131,8 +139,8 @@ impl KeepAliveMonitor {
                 }
                 self.ping();
             }
-            self.must_answer = true;
-            self.wait(self.config.timeout);
+            self.answer_by = Some(crate::platform::after(now, timeout));
+            self.wait(step.min(timeout));
         }
     }
 
@@ -155,7 +163,7 @@ impl KeepAliveMonitor {
     }
 
     fn tolerate_silence(&mut self) {
-        self.must_answer = false;
+        self.answer_by = None;
         self.wait(self.config.interval);
     }
 
@@ -314,7 +322,7 @@ mod tests {
                 assert!(Pin::new(&mut connection).poll(cx).is_pending());
                 receive_buffer.buffer_pending();
                 if alive
-                    .poll_lost(cx, has_calls(began.elapsed().as_secs()), || false)
+                    .poll_lost(cx, has_calls(began.elapsed().as_secs()), None)
                     .is_ready()
                 {
                     return Poll::Ready(());

@@ -54,10 +54,9 @@ impl SilenceMonitor {
         if let Some(pings) = &mut self.pings {
             let follows_limit = pings.timeout() == self.limit;
             // A ping into an outage would replace the regular probes of TCP with its growing back-off.
+            let is_cut_off = || silence().proved.is_some();
             if pings
-                .poll_lost(cx, has_calls, || {
-                    follows_limit && silence().proved.is_some()
-                })
+                .poll_lost(cx, has_calls, follows_limit.then_some(&is_cut_off))
                 .is_ready()
             {
                 let setting = if follows_limit {
@@ -83,9 +82,14 @@ impl SilenceMonitor {
             }
             let mut left = self.limit.saturating_sub(silence.length);
             if self.is_client {
-                let unanswered = self.pings.as_ref().map_or(Duration::MAX, |it| {
-                    SUSPECT_PING.saturating_sub(it.unanswered_for())
-                });
+                // Another timeout of the pings is the choice of the program.
+                let unanswered = self
+                    .pings
+                    .as_ref()
+                    .filter(|it| it.timeout() == self.limit)
+                    .map_or(Duration::MAX, |it| {
+                        SUSPECT_PING.saturating_sub(it.unanswered_for())
+                    });
                 let trusted = unanswered.min(SUSPECT_AFTER.saturating_sub(silence.length));
                 (self.is_suspect, left) = (trusted.is_zero(), left.min(trusted));
             }

@@ -11,6 +11,7 @@ use tokio::{
 
 #[cfg(target_os = "linux")]
 use crate::status::OneLine;
+use crate::transport::grpc::{config::KeepAlive, socket::Tcp};
 use crate::{call::Peer, text::not_bound};
 #[cfg(feature = "testing")]
 use crate::{platform::simulated::Listening, transport::grpc::socket::SimulatedTcp};
@@ -83,6 +84,8 @@ impl Listener for TcpListener {
         // Disables Nagle's algorithm, so that small responses do not wait for acknowledgements of earlier ones. Fails if the client has
         // already disconnected.
         let _ = stream.set_nodelay(true);
+        // The server cannot set the probes itself if another listener wraps the stream.
+        Tcp::watch(&stream, KeepAlive::limit(None, None), 3);
 
         Ok((stream, Peer::Address(address)))
     }
@@ -164,5 +167,19 @@ impl Listener for tokio::net::UnixListener {
     async fn accept(&mut self) -> io::Result<(Self::Io, Peer)> {
         let (stream, _) = Self::accept(self).await?;
         Ok((stream, Peer::Unknown))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_system_asks_whether_a_client_is_there() {
+        let mut listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = Listener::local_addr(&listener).unwrap();
+        let _client = TcpStream::connect(address).await.unwrap();
+        let (stream, _) = Listener::accept(&mut listener).await.unwrap();
+        assert!(socket2::SockRef::from(&stream).keepalive().unwrap());
     }
 }

@@ -10,6 +10,8 @@ pub(super) struct Meter {
     full: Option<Interval>,
     /// Bits per second, and the time of the measurement.
     rate: Option<(u64, Instant)>,
+    /// The same for the last complete interval, which may belong to an earlier call.
+    sample: Option<(u64, Instant)>,
     large_losses: Option<Losses>,
 }
 
@@ -18,7 +20,6 @@ struct Interval {
     since: Instant,
     acked_at: Instant,
     bytes: u64,
-    rate_before: Option<u64>,
 }
 
 /// Losses of large packets since such a packet has last arrived. QUIC reports a loss only when a later
@@ -64,21 +65,18 @@ impl Meter {
             since: now,
             acked_at: now,
             bytes: 0,
-            rate_before: None,
         };
         let full = self.full.get_or_insert(new);
         full.acked_at = now;
         if now - full.since >= INTERVAL {
             let rate = (full.bytes as f64 * 8.0 / (now - full.since).as_secs_f64()) as u64;
             // A slow start or a short outage spoils one interval.
-            self.rate = full
-                .rate_before
-                .map(|it| (it.max(rate).max(1), now))
-                .or(self.rate);
-            *full = Interval {
-                rate_before: Some(rate),
-                ..new
-            };
+            let before = self
+                .sample
+                .replace((rate, now))
+                .filter(|it| now - it.1 < SAMPLE_LIFETIME);
+            self.rate = before.map(|it| (it.0.max(rate).max(1), now)).or(self.rate);
+            *full = new;
         }
     }
 
@@ -107,6 +105,8 @@ impl Meter {
 }
 
 const INTERVAL: Duration = Duration::from_secs(3);
+
+const SAMPLE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Time after which a slow path gets another chance.
 const RATE_LIFETIME: Duration = Duration::from_secs(300);
@@ -150,6 +150,10 @@ mod tests {
             Some(96_000)
         );
         assert_eq!(rate(&[(60, 100, 0)]), None);
+        assert_eq!(
+            rate(&[(4, 1200, 0), (9, 100, 0), (4, 1200, 0)]),
+            Some(96_000)
+        );
         assert_eq!(rate(&[(7, 1200, 0), (301, 100, 0)]), None);
     }
 
