@@ -158,10 +158,65 @@ pub trait Layer: Send + Sync + 'static {
         true
     }
 
+    /// Wraps `inner`. All results with the same `state` act as one: a router wraps its services again after each change.
+    #[doc(hidden)]
+    fn layer_shared<D: Dispatch>(&self, inner: D, state: &LayerState) -> Self::Dispatch<D> {
+        let _ = state;
+        self.layer(inner)
+    }
+
     /// Wraps the channel on which a server with this layer calls one of its clients.
     #[doc(hidden)]
     fn reverse(&self, channel: Channel) -> Channel {
         channel
+    }
+}
+
+/// Implements the methods of [`Dispatch`] that no middleware changes, by calling the inner dispatch.
+macro_rules! as_inner {
+    () => {
+        fn close_channel(&self) -> $crate::dispatch::BoxFuture<'_, $crate::status::Result<()>> {
+            self.inner.close_channel()
+        }
+
+        fn size_limits(&self) -> $crate::size_limits::SizeLimits {
+            self.inner.size_limits()
+        }
+
+        fn destination(&self) -> Option<$crate::connection::Destination> {
+            self.inner.destination()
+        }
+
+        fn channel_state(&self) -> $crate::connection::ChannelState {
+            self.inner.channel_state()
+        }
+
+        fn codec(
+            &self,
+            service: &'static $crate::method::ServiceDescriptor,
+        ) -> $crate::call::Codec {
+            self.inner.codec(service)
+        }
+
+        fn resolve(&self, path: &str) -> Option<&'static $crate::method::MethodDescriptor> {
+            self.inner.resolve(path)
+        }
+    };
+}
+
+pub(crate) use as_inner;
+
+/// State that several instances of one layer share.
+#[derive(Debug, Default)]
+#[allow(unnameable_types, reason = "only the layers of this crate use it")]
+#[doc(hidden)]
+pub struct LayerState(std::sync::OnceLock<Arc<dyn std::any::Any + Send + Sync>>);
+
+impl LayerState {
+    pub(crate) fn get<T: Send + Sync + 'static>(&self, create: impl FnOnce() -> T) -> Arc<T> {
+        Arc::clone(self.0.get_or_init(|| Arc::new(create())))
+            .downcast()
+            .expect("a state belongs to one layer")
     }
 }
 

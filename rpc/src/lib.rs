@@ -73,7 +73,7 @@
 //! | `iroh` (default) | calls over iroh |
 //! | `grpc` | calls over gRPC |
 //! | `grpc-tls` | TLS and mutual TLS for gRPC servers and clients |
-//! | `grpc-compression` | gzip and zstd for gRPC messages |
+//! | `compression`, `grpc-compression` | gzip and zstd; the second feature also enables `grpc` |
 //! | `grpc-web` | gRPC-Web, for calls from browsers |
 //! | `grpc-connect` | the Connect protocol, for calls with JSON from curl and browsers |
 //! | `mdns` | announces and finds servers on the local network |

@@ -14,6 +14,7 @@ mod guard;
 mod ledger;
 mod network;
 mod nodes;
+mod policy;
 mod rules;
 mod scenario;
 mod service;

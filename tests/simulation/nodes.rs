@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use blixard_rpc::middleware::{CallPolicy, MethodPolicy};
 use blixard_rpc::{
     Channel, Group, Layer as _, NetworkConfig, Router, SizeLimits, connect,
     link::LivenessConfig,
@@ -201,6 +202,22 @@ pub fn layered(ledger: &Ledger, channel: Channel, metrics: &Metrics) -> Channel 
     match ledger.below(6) {
         0 => Channel::new(Retry::new().layer(channel)),
         1 => Channel::new(Measure::client(metrics).layer(channel)),
+        2 => {
+            let (new, codes) = (MethodPolicy::new, [blixard_rpc::Code::Unavailable]);
+            let again = if ledger.below(2) == 0 {
+                new().retry(5, codes)
+            } else {
+                new().hedge(3, SECOND / 20, codes)
+            };
+            CallPolicy::new()
+                .method(
+                    crate::service::WorkService::descriptor().name,
+                    "Again",
+                    again,
+                )
+                .retry_budget(100, 0.5)
+                .layer(channel)
+        }
         _ => channel,
     }
 }

@@ -4,7 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
 use blixard_rpc::transport::grpc::GrpcConfig;
 use blixard_rpc::{
-    Router,
+    Layer as _, Router,
+    middleware::CallPolicy,
     transport::{
         grpc::{GrpcServer, Origins},
         iroh::SHUTDOWN_GRACE,
@@ -40,19 +41,38 @@ pub(crate) struct Proxy {
     /// Allow calls from web pages of this origin, or of all origins with '*'
     #[arg(long, value_name = "URL", value_parser = parse_origin)]
     origin: Vec<String>,
+    /// Service config of gRPC, in JSON, with timeouts, retries and hedging for each method
+    #[arg(long, value_name = "FILE")]
+    service_config: Option<std::path::PathBuf>,
     #[command(flatten)]
     schema: SchemaArgs,
 }
 
 impl Proxy {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
+        let policy = self.policy()?;
         let remote = self.target.open().await?;
-        let result = self.serve(&remote, output).await;
+        let result = self.serve(&remote, policy, output).await;
         remote.close().await;
         result
     }
 
-    async fn serve(&self, remote: &Remote, output: Output) -> Result<()> {
+    fn policy(&self) -> Result<Option<CallPolicy>> {
+        let Some(path) = &self.service_config else {
+            return Ok(None);
+        };
+        let text = crate::text::read_file(path).map_err(|it| Error::file("read", path, it))?;
+        CallPolicy::from_json(&text)
+            .map(Some)
+            .map_err(|it| Error::file("use", path, it.message()))
+    }
+
+    async fn serve(
+        &self,
+        remote: &Remote,
+        policy: Option<CallPolicy>,
+        output: Output,
+    ) -> Result<()> {
         self.check_loop(remote)?;
         let schema = SchemaCache::new(&self.schema, remote.channel())?;
         let origins = if self.origin.iter().any(|origin| origin == "*") {
@@ -61,7 +81,11 @@ impl Proxy {
             Origins::only(&self.origin)
         };
         let router = Router::new()
-            .fallback(upstream::logged(remote.channel()))
+            .fallback(upstream::logged(
+                policy
+                    .iter()
+                    .fold(remote.channel(), |channel, it| it.layer(channel)),
+            ))
             .limits(self.target.sizes.of_tunnel());
         let router = self
             .target

@@ -80,7 +80,7 @@ impl Ticket {
                 let shown: IrohPeer = peer.ticket().parse()?;
                 if shown != peer {
                     output.hint(
-                        "A ticket contains no token; clients pass it with --relay-token-file.",
+                        "A ticket contains no token; clients pass it with --relay-token-file, and name a relay without TLS with --relay-token-for.",
                     );
                 }
                 output.result(&as_json(&shown), [shown.ticket()])

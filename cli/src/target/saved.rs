@@ -98,8 +98,20 @@ impl Targets {
         let table = self.document.get(name).ok_or_else(|| self.unknown(name))?;
         let (mut target, mut credentials) = (None, Credentials::default());
         for (key, item) in table.as_table_like().ok_or_else(incomplete)?.iter() {
+            let list = item
+                .as_array()
+                .filter(|_| key == "relay_token_for")
+                .and_then(|it| {
+                    Some(
+                        it.iter()
+                            .map(|it| it.as_str())
+                            .collect::<Option<Vec<_>>>()?
+                            .join(","),
+                    )
+                });
             let text = item
                 .as_str()
+                .or(list.as_deref())
                 .ok_or_else(|| wrong(&format!("write the value of `{key}` in quotes")))?;
             let file = credentials
                 .files()

@@ -91,6 +91,17 @@ impl Context {
         )
     }
 
+    /// Returns a request of this call's caller, for another handler in this process.
+    pub(crate) fn same_caller(&self, path: &str, body: super::Body) -> Request {
+        Request {
+            metadata: self.0.metadata.clone(),
+            deadline: self.0.deadline,
+            peer: self.0.peer.clone(),
+            extensions: self.0.extensions.clone(),
+            ..Request::by_path(path, body)
+        }
+    }
+
     fn from_parts(
         method: Option<Method>,
         peer: Peer,
@@ -216,7 +227,7 @@ impl Context {
 
     /// Returns whether the request arrived compressed. In a stream of requests, this refers to the request that was read last.
     ///
-    /// Always `false` on iroh and in memory, where messages are not compressed.
+    /// Always `false` in memory, where messages are not compressed.
     #[must_use]
     pub fn request_was_compressed(&self) -> bool {
         let compression = self.0.compression.as_ref();
@@ -226,7 +237,7 @@ impl Context {
     /// Sets whether the responses that follow are compressed, whatever their size. Before the first call of this method, the server
     /// compresses the responses that become smaller.
     ///
-    /// This has no effect where responses are not compressed at all: on iroh, in memory, on a server without `send_compressed`, and
+    /// This has no effect where responses are not compressed at all: in memory, on a server without `Router::compress` or `send_compressed`, and
     /// for a caller that does not accept any of its encodings.
     ///
     /// A response that contains both a secret and text that an attacker can choose should not be compressed, because its length

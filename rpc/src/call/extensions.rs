@@ -4,13 +4,22 @@ use std::{any::Any, fmt, sync::Arc};
 
 /// Values that accompany a request within the process, at most one visible for each type. Transports do not send them.
 #[derive(Clone, Default)]
-pub(crate) struct Extensions(Option<Arc<Entry<dyn Any + Send + Sync>>>);
+pub(crate) struct Extensions(Option<Arc<Entry<dyn Value>>>);
 
 /// The value that was added last, and the values before it.
 struct Entry<T: ?Sized> {
     before: Extensions,
     value: T,
 }
+
+trait Value: Any + Send + Sync {
+    #[cfg(feature = "grpc")]
+    fn type_name(&self) -> &'static str {
+        std::any::type_name::<Self>()
+    }
+}
+
+impl<T: Any + Send + Sync> Value for T {}
 
 impl Extensions {
     pub(crate) const fn new() -> Self {
@@ -35,10 +44,17 @@ impl Extensions {
             .is_some_and(|(a, b)| Arc::ptr_eq(a, b))
     }
 
+    /// Returns the types of the values, beginning with the last one.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn type_names(&self) -> impl Iterator<Item = &'static str> {
+        std::iter::successors(self.0.as_deref(), |it| it.before.0.as_deref())
+            .map(|it| it.value.type_name())
+    }
+
     pub(crate) fn get<T: Any>(&self) -> Option<&T> {
         let mut entry = self.0.as_deref();
         while let Some(Entry { value, before }) = entry {
-            if let Some(value) = value.downcast_ref() {
+            if let Some(value) = (value as &dyn Any).downcast_ref() {
                 return Some(value);
             }
             entry = before.0.as_deref();

@@ -1,6 +1,6 @@
 //! [`HttpCaller`]: the properties of a caller that are neither its identity nor metadata.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, panic::AssertUnwindSafe, sync::Arc};
 
 use super::context::Context;
 
@@ -20,6 +20,8 @@ pub struct HttpCaller {
     /// User, group and process of the client of a Unix socket, according to the operating system.
     #[cfg(unix)]
     pub unix_credentials: Option<tokio::net::unix::UCred>,
+    /// The extensions with which tonic's server would describe the connection. They never change.
+    pub(crate) for_tonic: Option<Arc<AssertUnwindSafe<http::Extensions>>>,
 }
 
 impl Context {

@@ -54,6 +54,9 @@ impl fmt::Debug for Method {
     }
 }
 
+/// Extension of a call whose requests are still sent after its response has ended or was dropped.
+pub(crate) struct KeepsSending;
+
 /// A call on its way to a handler.
 #[derive(Debug)]
 pub struct Request {
@@ -172,9 +175,20 @@ impl Request {
     /// Passes a value to the handler, which reads it with [`Context::extension`](super::Context::extension). Server middleware can report
     /// in this way what it has found out about the caller. A later value of the same type replaces the earlier one.
     ///
-    /// The value stays within this process. Transports do not send it.
+    /// The value stays within this process. Transports do not send it. Services of tonic see only the values of
+    /// `set_http_extension`.
     pub fn set_extension<T: Any + Send + Sync>(&mut self, value: T) {
         self.extensions.insert(value);
+    }
+
+    /// Like [`set_extension`](Self::set_extension), but a [service of tonic](crate::Router::add_tonic) also
+    /// finds the value in the extensions of its request. These take only types with `Clone`.
+    #[cfg(feature = "grpc")]
+    pub fn set_http_extension<T: Any + Clone + Send + Sync>(&mut self, value: T) {
+        let mut all: http::Extensions = self.extension().cloned().unwrap_or_default();
+        all.insert(value.clone());
+        self.set_extension(value);
+        self.set_extension(all);
     }
 
     /// Returns the value of this type that was set with [`set_extension`](Self::set_extension). The values of

@@ -1,7 +1,7 @@
-//! [`send`]: the one loop that sends failed calls again, for pools, `Retry` and `DualChannel`.
+//! [`send`]: the one loop that sends failed calls again, for pools, `Retry`, `CallPolicy` and `DualChannel`.
 //!
 //! The loop decides whether a call **may** be sent again:
-//! - The method is idempotent, or no handler has seen the call.
+//! - The method is idempotent, the client's policy declares it repeatable, or no handler has seen the call.
 //! - The server has not forbidden a retry, and the codec was not the cause. Only the client can
 //!   encode a call again.
 //! - All messages of the request are still available, and the deadline permits the delay.
@@ -30,6 +30,9 @@ pub(crate) trait Policy: Send {
 
     /// Learns of each failed attempt. Returns the delay before the next attempt, or `None` to give up.
     fn failed(&mut self, status: &Status) -> impl Future<Output = Option<Duration>> + Send;
+
+    /// Whether the client has declared that the method may run several times.
+    const IS_REPEATABLE: bool = false;
 
     /// Returns the status of the whole call, from that of the last attempt.
     fn give_up(&mut self, status: Status) -> Status {
@@ -65,15 +68,15 @@ pub(crate) fn send(
 
 /// Waits until the next attempt is due, or returns the final error of the call. `was_accepted` says
 /// whether a handler may have seen any of the attempts.
-async fn wait_to_resend(
-    policy: &mut impl Policy,
+async fn wait_to_resend<P: Policy>(
+    policy: &mut P,
     kept: &mut Kept<'_>,
     mut status: Status,
     was_accepted: bool,
 ) -> Result<()> {
     let head = &kept.request;
     let (method, deadline, unsent) = (head.method.clone(), head.deadline, head.unsent.clone());
-    let is_idempotent = method.descriptor().is_some_and(|it| it.idempotent);
+    let is_idempotent = P::IS_REPEATABLE || method.descriptor().is_some_and(|it| it.idempotent);
     let waits = head.wait == Wait::Above;
     'resend: {
         let delay = match (policy.failed(&status).await, Pushback::of(&status)) {

@@ -37,26 +37,35 @@ impl Pushback {
     }
 }
 
+/// Extension with the members that the attempts of a call have used. A pool prefers the others.
+#[derive(Default)]
+pub(crate) struct Tried(pub(crate) std::sync::Mutex<Vec<usize>>);
+
 /// Limits the retries to one server.
 ///
-/// A failure takes one of [`MAX_TOKENS`](Self::MAX_TOKENS) tokens, and a success returns a tenth of a token. Calls are retried while more
+/// A failure takes a token, and a success returns a part of one. Calls are retried while more
 /// than half of the tokens are left. A server that fails all calls therefore receives only a few retries.
 #[derive(Debug)]
 pub(crate) struct Throttle {
-    /// Number of tokens, in tenths.
+    /// All values are in thousandths of a token.
     tokens: AtomicU32,
+    max: u32,
+    success: u32,
 }
 
 impl Throttle {
-    /// Maximum number of tokens.
-    const MAX_TOKENS: u32 = 10;
-
-    /// Cost of a failure, in tenths of a token.
-    const FAILURE: u32 = 10;
+    const FAILURE: u32 = 1000;
 
     pub(crate) const fn new() -> Self {
+        Self::with(10, 0.1)
+    }
+
+    pub(crate) const fn with(max_tokens: u32, token_ratio: f64) -> Self {
+        let max = max_tokens.saturating_mul(Self::FAILURE);
         Self {
-            tokens: AtomicU32::new(Self::MAX_TOKENS * 10),
+            tokens: AtomicU32::new(max),
+            max,
+            success: (token_ratio * 1000.0 + 1e-6) as u32,
         }
     }
 
@@ -64,9 +73,9 @@ impl Throttle {
     #[inline]
     pub(crate) fn succeeded(&self) {
         // Nearly always all tokens are available. The load then avoids a write to a shared cache line.
-        if self.tokens.load(Relaxed) < Self::MAX_TOKENS * 10 {
+        if self.tokens.load(Relaxed) < self.max {
             let _ = self.tokens.fetch_update(Relaxed, Relaxed, |tokens| {
-                (tokens < Self::MAX_TOKENS * 10).then_some(tokens + 1)
+                Some(tokens.saturating_add(self.success).min(self.max))
             });
         }
     }
@@ -80,7 +89,7 @@ impl Throttle {
 
     /// Returns whether failed calls may be retried now.
     pub(crate) fn allows(&self) -> bool {
-        self.tokens.load(Relaxed) > Self::MAX_TOKENS * 10 / 2
+        self.tokens.load(Relaxed) > self.max / 2
     }
 }
 

@@ -26,6 +26,7 @@
 
 mod budget;
 mod client;
+mod compression;
 mod drain;
 mod io;
 mod lane;

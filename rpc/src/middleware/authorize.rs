@@ -2,10 +2,9 @@
 
 use std::{fmt, sync::Arc};
 
-use super::layer::as_inner;
 use crate::{
     call::{Method, Peer, Request, Response},
-    dispatch::{Dispatch, Layer},
+    dispatch::{Dispatch, Layer, as_inner},
     metadata::Metadata,
     method::MethodDescriptor,
     peers::Session,

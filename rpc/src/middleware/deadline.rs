@@ -2,10 +2,9 @@
 
 use std::{pin::pin, time::Duration};
 
-use super::layer::as_inner;
 use crate::{
     call::{Expiry, Request, Response, Side},
-    dispatch::{Dispatch, Layer},
+    dispatch::{Dispatch, Layer, as_inner},
     platform::Instant,
     status::Result,
 };

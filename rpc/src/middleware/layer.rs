@@ -1,8 +1,8 @@
-//! [`Stack`]: combines two layers into one. Also contains the methods of [`Dispatch`] that all middleware delegates.
+//! [`Stack`]: combines two layers into one.
 
 use crate::{
     call::{Peer, Standing},
-    dispatch::{Channel, Dispatch, Layer, lowest},
+    dispatch::{Channel, Dispatch, Layer, LayerState, lowest},
 };
 
 /// Combines two layers into one. Calls pass the outer layer first.
@@ -26,6 +26,12 @@ impl<Outer: Layer, Inner: Layer> Layer for Stack<Outer, Inner> {
         self.outer.layer(self.inner.layer(inner))
     }
 
+    fn layer_shared<D: Dispatch>(&self, inner: D, state: &LayerState) -> Self::Dispatch<D> {
+        let states = state.get(<[LayerState; 2]>::default);
+        self.outer
+            .layer_shared(self.inner.layer_shared(inner, &states[0]), &states[1])
+    }
+
     fn standing(&self, peer: &Peer) -> Option<Standing> {
         lowest([self.outer.standing(peer), self.inner.standing(peer)])
     }
@@ -38,37 +44,3 @@ impl<Outer: Layer, Inner: Layer> Layer for Stack<Outer, Inner> {
         self.outer.permits(peer, path) && self.inner.permits(peer, path)
     }
 }
-
-/// Implements the methods of [`Dispatch`] that no middleware changes, by calling the inner dispatch.
-macro_rules! as_inner {
-    () => {
-        fn close_channel(&self) -> $crate::dispatch::BoxFuture<'_, $crate::status::Result<()>> {
-            self.inner.close_channel()
-        }
-
-        fn size_limits(&self) -> $crate::size_limits::SizeLimits {
-            self.inner.size_limits()
-        }
-
-        fn destination(&self) -> Option<$crate::connection::Destination> {
-            self.inner.destination()
-        }
-
-        fn channel_state(&self) -> $crate::connection::ChannelState {
-            self.inner.channel_state()
-        }
-
-        fn codec(
-            &self,
-            service: &'static $crate::method::ServiceDescriptor,
-        ) -> $crate::call::Codec {
-            self.inner.codec(service)
-        }
-
-        fn resolve(&self, path: &str) -> Option<&'static $crate::method::MethodDescriptor> {
-            self.inner.resolve(path)
-        }
-    };
-}
-
-pub(crate) use as_inner;

@@ -8,12 +8,11 @@ use std::{
     },
 };
 
-use super::layer::as_inner;
 use crate::{
     admission::{Place, Places},
     call::{Expiry, Method, Observer, Request, Response, Side, Unsent, observe},
     code::Code,
-    dispatch::{Dispatch, Layer},
+    dispatch::{Dispatch, Layer, as_inner},
     platform::Instant,
     status::{Result, Status},
 };

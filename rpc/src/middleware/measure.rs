@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use super::layer::as_inner;
 use crate::{
     call::{Observer, Request, Response, counted, observe},
     code::Code,
-    dispatch::{Channel, Dispatch, Layer},
+    dispatch::{Channel, Dispatch, Layer, as_inner},
     observe::{MethodMetrics, Metrics, Side},
     platform::Instant,
     status::Result,

@@ -1,14 +1,17 @@
 //! Middleware for clients and servers, for calls of all shapes. Each type is a [`Layer`](crate::Layer), which wraps one
 //! [`Dispatch`](crate::Dispatch) in another.
 //!
-//! Add a layer to a router with `router.layer(..)`, and to a client with `Channel::new(layer.layer(channel))`.
+//! Add a layer to a router with `router.layer(..)`, and to a client with `connect(..).layer(..)` or `Channel::new(layer.layer(channel))`.
 
 mod authorize;
+#[cfg(feature = "compression")]
+mod compress;
 mod deadline;
 mod function;
 mod layer;
 mod limit;
 mod measure;
+mod policy;
 mod retry;
 #[cfg_attr(
     not(any(
@@ -32,10 +35,9 @@ pub use function::{ByFn, FromFn, Next, from_fn};
 pub use layer::Stack;
 pub use limit::{Limit, Limited};
 pub use measure::{Measure, Measured};
+pub use policy::{CallPolicy, MethodPolicy};
 pub use retry::{Retried, Retry};
 pub use trace::{Trace, Traced};
 
 #[cfg(feature = "grpc")]
 pub use self::tower::{FromTower, from_tower};
-#[cfg(feature = "iroh")]
-pub(crate) use layer::as_inner;

@@ -5,12 +5,11 @@ use std::{
     time::Duration,
 };
 
-use super::layer::as_inner;
 use crate::{
     backoff::Backoff,
     call::{Kept, Policy, Request, Response, Wait, send},
     code::Code,
-    dispatch::{Dispatch, Layer},
+    dispatch::{Dispatch, Layer, as_inner},
     status::{Result, Status},
 };
 

@@ -8,20 +8,21 @@ use std::{
     task::{Context, Poll},
 };
 
+use arc_swap::ArcSwap;
 use tokio::sync::Mutex;
 use tower::{BoxError, Service, load_shed::error::Overloaded, timeout::error::Elapsed};
 
-use super::{function::Next, layer::as_inner};
+use super::function::Next;
 use crate::{
     call::{Expiry, Request, Response, Side},
-    dispatch::{BoxFuture, Channel, Dispatch, Layer},
+    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, as_inner},
     status::{Result, Status},
 };
 
 /// Converts a layer of tower that accepts any request, such as a timeout, a rate limit or load
 /// shedding, or a `ServiceBuilder` of such layers. Needs the feature `grpc`, and works on every transport.
 ///
-/// All calls of a router or channel share one instance of the middleware. They wait for it in
+/// All calls of a channel, or of a router and its clones, share one instance of the middleware. They wait for it in
 /// order, within their deadlines. As in tonic, the middleware sees a call until its response begins,
 /// so a stream of responses does not count.
 ///
@@ -43,17 +44,49 @@ where
     type Dispatch<D: Dispatch> = Channel;
 
     fn layer<D: Dispatch>(&self, inner: D) -> Channel {
+        self.layer_shared(inner, &LayerState::default())
+    }
+
+    fn layer_shared<D: Dispatch>(&self, inner: D, state: &LayerState) -> Channel {
         let inner = Arc::new(Channel::new(inner));
-        let service = Mutex::new(self.0.layer(Next(Arc::clone(&inner))));
-        Channel::new(Towered { service, inner })
+        let shared = state.get(|| {
+            let onward = Onward(Arc::new(ArcSwap::new(Arc::clone(&inner))));
+            Shared {
+                service: Mutex::new(self.0.layer(Next(Arc::new(Channel::new(onward.clone()))))),
+                onward,
+            }
+        });
+        shared.onward.0.store(Arc::clone(&inner));
+        Channel::new(Towered { shared, inner })
     }
 }
 
 struct Towered<S> {
+    shared: Arc<Shared<S>>,
+    inner: Arc<Channel>,
+}
+
+/// Passes a call to the services behind the instance that it has entered. A request that the middleware
+/// has created goes to the newest instance.
+#[derive(Clone)]
+struct Onward(Arc<ArcSwap<Channel>>);
+
+struct Entered(Arc<Channel>);
+
+impl Dispatch for Onward {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        let inner = request
+            .extension::<Entered>()
+            .map_or_else(|| self.0.load_full(), |it| Arc::clone(&it.0));
+        inner.owned(request)
+    }
+}
+
+struct Shared<S> {
     /// Readiness is valid for one call, and a rate limit cannot be cloned. The lock is therefore held
     /// from `poll_ready` to `call`, but not while the call runs.
     service: Mutex<S>,
-    inner: Arc<Channel>,
+    onward: Onward,
 }
 
 impl<S> Dispatch for Towered<S>
@@ -63,8 +96,9 @@ where
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         let check = request.executions.watch();
         let mut expiry = Expiry::new(request.method.clone(), Side::Queue, request.deadline, None)?;
+        request.set_extension(Entered(Arc::clone(&self.inner)));
         let begin = async {
-            let mut service = self.service.lock().await;
+            let mut service = self.shared.service.lock().await;
             poll_fn(|cx| service.poll_ready(cx)).await.map_err(status)?;
             Ok(service.call(request))
         };

@@ -2,11 +2,11 @@
 
 use tracing::{Span, field};
 
-use super::{layer::as_inner, telemetry};
+use super::telemetry;
 use crate::{
     call::{Observer, Request, Response, observe},
     code::Code,
-    dispatch::{Dispatch, Layer},
+    dispatch::{Dispatch, Layer, as_inner},
     observe::{Side, TraceContext, names},
     status::Result,
 };

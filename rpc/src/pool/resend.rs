@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use super::{entry::Lease, outlier::Outlier, target::Target};
 use crate::{
     backoff::Backoff,
-    call::{Batch, Body, BodyStream, Deliveries, Delivery, Kept, Policy, Request, Response},
+    call::{Batch, Body, BodyStream, Deliveries, Delivery, Kept, Policy, Request, Response, Tried},
     code::Code,
     dispatch::{Connect, Dispatch, Refused},
     metadata::Metadata,
@@ -87,7 +87,11 @@ impl<C: Connect> Policy for Attempts<'_, C> {
             request.metadata.set_previous_attempts(self.retries);
         }
         let (method, unsent) = (&request.method, &request.unsent);
-        let mut lease = match target.ready() {
+        let tried = request.extensions.get::<Tried>();
+        let mut lease = match tried
+            .and_then(|it| target.untried(it))
+            .or_else(|| target.ready())
+        {
             Some(lease) => lease,
             // Boxed to keep the future small: most calls find an open connection.
             None => {
@@ -99,6 +103,9 @@ impl<C: Connect> Policy for Attempts<'_, C> {
                 .await?
             }
         };
+        if let Some(tried) = tried {
+            crate::platform::lock(&tried.0).push(Arc::as_ptr(lease.entry()).addr());
+        }
         if !lease.claim(method.may_stream(), usize::MAX) {
             lease = Box::pin(
                 unsent.clone().wait(

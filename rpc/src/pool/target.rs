@@ -15,8 +15,8 @@ use super::{
     entry::{Answer, Entry, Events, Lease},
 };
 use crate::{
-    call::Throttle,
     call::{Codec, Deliveries, Expiry, Method, Side, Wait},
+    call::{Throttle, Tried},
     code::Code,
     connection::ChannelState,
     connection::Destination,
@@ -386,6 +386,16 @@ impl<C: Connect> Target<C> {
         }
         drop(addresses);
         chosen?.try_acquire()
+    }
+
+    /// Returns the connection to a healthy member that the earlier attempts of a call have not used.
+    pub(super) fn untried(&self, Tried(tried): &Tried) -> Option<Lease<C>> {
+        let tried = Some(lock(tried).clone()).filter(|it| !it.is_empty())?;
+        let (mut entries, now) = (self.entries(), Instant::now());
+        entries.retain(|it| {
+            !tried.contains(&Arc::as_ptr(it).addr()) && matches!(it.load(now), Some((false, _)))
+        });
+        choose(&entries, now).0?.try_acquire()
     }
 
     fn acquire(self: &Arc<Self>, has_waited: bool) -> Result<Acquired<C>> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::stream;
+use prost::Message as _;
 
 use super::{
     api::{V1, V1Alpha},
@@ -14,11 +15,12 @@ use super::{
     },
 };
 use crate::{
-    call::Streaming,
+    call::{Body, Context, Streaming},
     code::Code,
+    dispatch::{Channel, Dispatch as _},
     method::{MAX_MESSAGE_BYTES, ServiceDescriptor},
     proto::SchemaError,
-    status::Result,
+    status::{Result, Status},
 };
 
 /// Maximum size of a request, in bytes. A larger request is answered with an error that does not repeat the request.
@@ -43,33 +45,42 @@ struct State {
     services: Vec<&'static str>,
     files: Files,
     undescribed: Undescribed,
+    /// The path and the service of tonic's reflection.
+    of_tonic: Option<(&'static str, Channel)>,
 }
 
 /// Services that cannot be described, with the reasons.
 pub(super) type Undescribed = Vec<(&'static ServiceDescriptor, SchemaError)>;
 
 impl Answers {
-    pub(super) fn new(services: Vec<&'static str>, files: Files, undescribed: Undescribed) -> Self {
+    pub(super) fn new(
+        services: Vec<&'static str>,
+        files: Files,
+        undescribed: Undescribed,
+        of_tonic: Option<(&'static str, Channel)>,
+    ) -> Self {
         Self(Arc::new(State {
             services,
             files,
             undescribed,
+            of_tonic,
         }))
     }
 
     fn stream(
         &self,
+        cx: &Context,
         questions: Streaming<ServerReflectionRequest>,
     ) -> Streaming<ServerReflectionResponse> {
-        let state = (Arc::clone(&self.0), questions, Sent::default());
+        let state = (Arc::clone(&self.0), cx.clone(), questions, Sent::default());
         Streaming::new(stream::unfold(
             state,
-            |(service, mut questions, mut sent)| async {
-                let answer = questions
-                    .next()
-                    .await?
-                    .map(|question| service.answer(question, &mut sent));
-                Some((answer, (service, questions, sent)))
+            |(service, cx, mut questions, mut sent)| async {
+                let answer = match questions.next().await? {
+                    Ok(question) => service.answer_together(&cx, question, &mut sent).await,
+                    Err(status) => Err(status),
+                };
+                Some((answer, (service, cx, questions, sent)))
             },
         ))
         .until_shutdown()
@@ -79,28 +90,68 @@ impl Answers {
 impl V1 for Answers {
     async fn server_reflection_info(
         &self,
+        cx: &Context,
         questions: Streaming<ServerReflectionRequest>,
     ) -> Result<Streaming<ServerReflectionResponse>> {
-        Ok(self.stream(questions))
+        Ok(self.stream(cx, questions))
     }
 }
 
 impl V1Alpha for Answers {
     async fn server_reflection_info(
         &self,
+        cx: &Context,
         questions: Streaming<ServerReflectionRequest>,
     ) -> Result<Streaming<ServerReflectionResponse>> {
-        Ok(self.stream(questions))
+        Ok(self.stream(cx, questions))
     }
 }
 
 impl State {
+    /// Asks tonic's reflection first, so that its interceptors still decide who gets an answer.
+    async fn answer_together(
+        &self,
+        cx: &Context,
+        question: ServerReflectionRequest,
+        sent: &mut Sent,
+    ) -> Result<ServerReflectionResponse> {
+        let Some((path, tonic)) = self
+            .of_tonic
+            .as_ref()
+            .filter(|_| question.encoded_len() <= MAX_QUESTION_BYTES)
+        else {
+            return Ok(self.answer(question, sent));
+        };
+        let request = cx.same_caller(path, Body::one(question.encode_to_vec().into()));
+        let asked = async { tonic.dispatch(request).await?.body.next().await.transpose() };
+        let theirs = match asked.await {
+            Err(status) if status.code() == Code::NotFound => None,
+            other => other?,
+        };
+        let mut theirs = ServerReflectionResponse::decode(theirs.unwrap_or_default())
+            .map_err(|error| Status::internal(format!("{path}: {error}")))?;
+        match &mut theirs.message_response {
+            Some(MessageResponse::Files(_)) => {}
+            Some(MessageResponse::Services(ListServiceResponse { service })) => {
+                service.extend(self.services.iter().map(|it| ServiceResponse {
+                    name: (*it).to_owned(),
+                }));
+                service.sort_by(|a, b| a.name.cmp(&b.name));
+                service.dedup();
+            }
+            Some(MessageResponse::Extensions(_)) if !matches!(&question.message_request, Some(MessageRequest::AllExtensionNumbersOfType(it)) if self.files.declaring(it).is_some()) =>
+                {}
+            _ => return Ok(self.answer(question, sent)),
+        }
+        Ok(theirs)
+    }
+
     fn answer(
         &self,
         question: ServerReflectionRequest,
         sent: &mut Sent,
     ) -> ServerReflectionResponse {
-        if prost::Message::encoded_len(&question) > MAX_QUESTION_BYTES {
+        if question.encoded_len() > MAX_QUESTION_BYTES {
             let why = format!("a question has at most {MAX_QUESTION_BYTES} bytes");
             return ServerReflectionResponse {
                 message_response: Some(failed(Code::ResourceExhausted, why)),

@@ -1,7 +1,11 @@
 //! Service traits of both versions of `grpc.reflection`. The implementation is in [`answers`](super::answers).
 
 use super::messages::{ServerReflectionRequest, ServerReflectionResponse};
-use crate::{call::Streaming, iroh_service, status::Result};
+use crate::{
+    call::{Context, Streaming},
+    iroh_service,
+    status::Result,
+};
 
 /// Version `v1`.
 #[iroh_service(
@@ -14,6 +18,7 @@ pub(super) trait V1 {
     #[rpc(idempotent)]
     async fn server_reflection_info(
         &self,
+        cx: &Context,
         questions: Streaming<ServerReflectionRequest>,
     ) -> Result<Streaming<ServerReflectionResponse>>;
 }
@@ -29,6 +34,7 @@ pub(super) trait V1Alpha {
     #[rpc(idempotent)]
     async fn server_reflection_info(
         &self,
+        cx: &Context,
         questions: Streaming<ServerReflectionRequest>,
     ) -> Result<Streaming<ServerReflectionResponse>>;
 }

@@ -10,6 +10,7 @@ use super::{
     api::{V1, V1Alpha, V1AlphaClient, V1Client},
     messages::{MessageRequest, MessageResponse, ServerReflectionRequest},
 };
+use crate::call::Context;
 use crate::{
     call::Streaming,
     code::Code,
@@ -108,11 +109,11 @@ impl ReflectionClient {
         let channel = self.channel.clone();
         let mut answers = if self.is_alpha {
             V1AlphaClient::new(channel)
-                .server_reflection_info(questions)
+                .server_reflection_info(&Context::background(), questions)
                 .await?
         } else {
             V1Client::new(channel)
-                .server_reflection_info(questions)
+                .server_reflection_info(&Context::background(), questions)
                 .await?
         };
         match answers

@@ -15,7 +15,7 @@ use crate::{
 impl Router {
     /// Adds gRPC server reflection, so that clients can list the services of this router and read their message types. The reflection
     /// describes itself and all services that were added before this call. Both `grpc.reflection.v1` and `v1alpha` are served. A second
-    /// call replaces the reflection.
+    /// call replaces the reflection. If tonic's reflection was added with `add_tonic`, it answers first, and both lists are joined.
     ///
     /// The reflection services are ordinary services. Layers receive their calls and can restrict access. A
     /// [`MigrationStrategy`](crate::runner::MigrationStrategy) can select the transports that serve them.
@@ -57,13 +57,18 @@ impl Router {
     fn reflect(mut self) -> (Self, Undescribed) {
         let own = [V1Service::descriptor(), V1AlphaService::descriptor()];
         self = own.into_iter().fold(self, Self::without);
+        let of_tonic = own
+            .map(|it| Some((it.methods[0].path, self.withdraw(it.name)?)))
+            .into_iter()
+            .flatten()
+            .next();
         let mut services: Vec<&ServiceDescriptor> = self.services().chain(own).collect();
         services.sort_unstable_by_key(|service| service.name);
         let (set, undescribed) = partition(&services, file_descriptor_set);
         let files = Files::new(&set, &services);
         let mut names: Vec<_> = self.names().chain(own.map(|it| it.name)).collect();
         names.sort_unstable();
-        let answers = Answers::new(names, files, undescribed.clone());
+        let answers = Answers::new(names, files, undescribed.clone(), of_tonic);
         let router = self
             .add(V1Server::new(answers.clone()))
             .add(V1AlphaServer::new(answers));
@@ -72,7 +77,7 @@ impl Router {
 
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn has_reflection(&self) -> bool {
-        self.names()
-            .any(|name| name.starts_with("grpc.reflection."))
+        self.services()
+            .any(|it| it.name.starts_with("grpc.reflection."))
     }
 }

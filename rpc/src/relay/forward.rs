@@ -62,8 +62,6 @@ impl<D: Dispatch> Dispatch for Relay<D> {
             );
         }
         let mut expiry = Expiry::new(request.method.clone(), Side::Client, request.deadline, None)?;
-        // Each connection has its own compression.
-        request.compression = None;
 
         let (method, mut failure) = (request.method.clone(), RequestFailure::default());
         request.body = match self

@@ -11,8 +11,8 @@ use crate::size_limits::SizeLimits;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 use crate::{call::Hook, peers::Presence};
 use crate::{
-    call::{Codec, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
-    dispatch::{BoxFuture, Channel, Dispatch, Layer, lowest},
+    call::{Codec, Encoding, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
+    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, lowest},
     metadata::HEALTH_PROBE,
     method::{MethodDescriptor, ServiceDescriptor},
     peers::{Activity, ConnectedPeers, Roles, ServerId, Session},
@@ -34,6 +34,7 @@ pub struct Router {
     /// that they allocate nothing.
     pub(crate) extensions: Extensions,
     pub(crate) peers: Option<ConnectedPeers>,
+    pub(crate) encoding: Option<Encoding>,
     pub(crate) max_silence: Option<std::time::Duration>,
     sizes: SizeLimits,
     /// Set by a server that has several addresses.
@@ -107,6 +108,13 @@ impl Router {
         self.rebuild()
     }
 
+    /// Withdraws a service of tonic, and returns it, also if it was withdrawn before.
+    pub(crate) fn withdraw(&mut self, name: &'static str) -> Option<Channel> {
+        let by_path = Arc::make_mut(self.services.by_path.as_mut()?);
+        by_path.withdrawn.extend(by_path.named.remove_entry(name));
+        by_path.withdrawn.get(name).cloned()
+    }
+
     #[track_caller]
     fn assert_free(&self, name: &str) {
         let is_free = self.services.find(name).is_none() && self.undescribed().all(|it| it != name);
@@ -146,6 +154,15 @@ impl Router {
             .by_path
             .as_ref()
             .is_some_and(|it| it.fallback.is_some())
+    }
+
+    /// Compresses the responses for clients that accept it: over iroh those with [`Channel::compress`], and most
+    /// gRPC clients. A handler can exempt a response with [`compress_response`](crate::Context::compress_response).
+    #[cfg(feature = "compression")]
+    #[must_use]
+    pub const fn compress(mut self, encoding: Encoding) -> Self {
+        self.encoding = Some(encoding);
+        self
     }
 
     /// Sets the time for which calls survive a silent client, on iroh and on gRPC. The default is 75 seconds.
@@ -243,7 +260,7 @@ impl Router {
     /// all others. If the layer passes on a call to an unknown method, the call is answered with `UNIMPLEMENTED`.
     #[must_use]
     pub fn layer(mut self, layer: impl Layer) -> Self {
-        self.layers.push(Arc::new(layer));
+        self.layers.push(Arc::new((layer, LayerState::default())));
         self.rebuild()
     }
 
@@ -315,6 +332,9 @@ impl Router {
                     request.set_extension(session.clone());
                 }
             }
+        }
+        if let Some(compression) = &request.compression {
+            compression.responses.set_encoding(self.encoding);
         }
         let Some(layered) = &self.layered else {
             return self.services.route(request);
@@ -405,6 +425,7 @@ struct Services {
 #[derive(Clone, Default)]
 struct ByPath {
     named: BTreeMap<&'static str, Channel>,
+    withdrawn: BTreeMap<&'static str, Channel>,
     fallback: Option<Channel>,
 }
 
@@ -505,9 +526,9 @@ trait ErasedLayer: Send + Sync {
     fn reverse_erased(&self, channel: Channel) -> Channel;
 }
 
-impl<L: Layer> ErasedLayer for L {
+impl<L: Layer> ErasedLayer for (L, LayerState) {
     fn layer_erased(&self, inner: Channel, is_outermost: bool) -> Channel {
-        let layered = self.layer(inner);
+        let layered = self.0.layer_shared(inner, &self.1);
         if is_outermost {
             Channel::new(Checked(layered))
         } else {
@@ -516,15 +537,15 @@ impl<L: Layer> ErasedLayer for L {
     }
 
     fn standing_erased(&self, peer: &Peer) -> Option<Standing> {
-        self.standing(peer)
+        self.0.standing(peer)
     }
 
     fn permits_erased(&self, peer: &Peer, path: &str) -> bool {
-        self.permits(peer, path)
+        self.0.permits(peer, path)
     }
 
     fn reverse_erased(&self, channel: Channel) -> Channel {
-        self.reverse(channel)
+        self.0.reverse(channel)
     }
 }
 

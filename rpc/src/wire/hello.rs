@@ -2,7 +2,7 @@
 //!
 //! ```proto
 //! message Hello   { uint32 version = 1; uint32 priority = 2; uint32 max_calls = 3; repeated Service services = 4; bool draining = 5;
-//!                   uint32 max_metadata_bytes = 6; }
+//!                   uint32 max_metadata_bytes = 6; string encodings = 7; }
 //! message Service { string name = 1; bytes fingerprint = 2; }    // 16 bytes
 //! ```
 
@@ -80,6 +80,21 @@ impl Hello {
         sizes
     }
 
+    /// Appends the names of the encodings in which the server takes compressed requests.
+    pub(crate) fn put_encodings(names: &str, out: &mut BytesMut) {
+        put_bytes(out, 7, names.as_bytes());
+    }
+
+    /// Returns the names of the encodings in an encoded hello.
+    pub(crate) fn encodings(mut bytes: &[u8]) -> &[u8] {
+        while let Ok(Some(field)) = next(&mut bytes, Self::WHAT) {
+            if let (7, Value::Bytes(names)) = field {
+                return names;
+            }
+        }
+        &[]
+    }
+
     /// Decodes a hello.
     ///
     /// # Errors
@@ -122,7 +137,7 @@ impl Hello {
 const SERVICE_BYTES: usize = 32;
 
 /// Maximum size of all fields of a hello other than the services.
-const HELLO_BYTES: usize = 32;
+const HELLO_BYTES: usize = 64;
 
 /// Returns the number of a method: the index of the service in the hello, times 256, plus the index of the method in the service.
 ///

@@ -59,3 +59,30 @@ async fn timeouts_rate_limits_and_load_shedding_work_on_both_sides() {
     )
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_clones_of_a_router_share_a_limit_and_keep_their_own_services() {
+    use blixard_rpc::middleware::{Deadline, Stack};
+
+    let limit = from_tower(
+        ServiceBuilder::new()
+            .load_shed()
+            .rate_limit(2, Duration::from_secs(60)),
+    );
+    let empty = Router::new().layer(Stack::new(Deadline::default(), limit));
+    let full = empty.clone().add(SleeperServer::new(()));
+    for (router, code) in [
+        (empty, Code::Unimplemented),
+        (full.clone(), Code::Aborted),
+        (full.partial_reflection(), Code::ResourceExhausted),
+    ] {
+        assert_eq!(
+            SleeperClient::new(Memory::new(router))
+                .sleep(0)
+                .await
+                .unwrap_err()
+                .code(),
+            code
+        );
+    }
+}

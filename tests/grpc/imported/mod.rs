@@ -1,6 +1,8 @@
 //! An existing gRPC system: traits from its schema, its tonic code on iroh, and its tower layers.
 
+mod compression;
 mod layers;
+mod like_tonic;
 mod mounted;
 mod schemas;
 mod tonic_code;

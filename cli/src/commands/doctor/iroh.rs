@@ -111,6 +111,13 @@ async fn problem(
         match timeout(2 * limit, network.check_relay(endpoint, relay)).await {
             // The endpoint needs as long for its own connection to the relay.
             Ok(Ok(())) => limit += began.elapsed(),
+            Ok(Err(status))
+                if ["token", "certificate", "DNS"]
+                    .iter()
+                    .any(|it| status.message().contains(it)) =>
+            {
+                return Some(status.message().to_owned());
+            }
             Ok(Err(status)) => {
                 return Some(format!(
                     "{}; streams that met an outage while it failed can pause until it is back",

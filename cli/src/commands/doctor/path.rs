@@ -38,12 +38,13 @@ fn cause(endpoint: &Endpoint, peer: &IrohPeer, seen: Option<&NetReport>) -> &'st
     let lacks_tls = relays.peek().is_some() && relays.all(|it| it.scheme() == "http");
     let keeps_port = |port| endpoint.bound_sockets().iter().any(|it| it.port() == port);
     match seen.filter(|it| it.has_udp()) {
+        _ if endpoint.bound_sockets().is_empty() => "of --relay-only",
         None if lacks_tls => {
             "a relay without TLS cannot tell peers behind NAT their public addresses; give it a \
              certificate and `enable_quic_addr_discovery = true`, and use https://"
         }
         None => {
-            "UDP does not reach port 7842 of the relay; a firewall drops it, or the relay lacks \
+            "UDP does not reach port 7842 of the relay; a firewall drops it, the MTU is too small, or the relay lacks \
              `enable_quic_addr_discovery = true`"
         }
         Some(seen) if seen.mapping_varies_by_dest() == Some(true) => {
@@ -52,6 +53,9 @@ fn cause(endpoint: &Endpoint, peer: &IrohPeer, seen: Option<&NetReport>) -> &'st
         Some(seen) if seen.global_v4.is_some_and(|it| !keeps_port(it.port())) => {
             "the NAT of this machine changes ports, and is probably symmetric; forward a UDP port to \
              the server"
+        }
+        Some(_) if peer.address().ip_addrs().next().is_none() => {
+            "the server has `relay_only`, or else the server is behind a symmetric NAT or a firewall that drops UDP"
         }
         Some(_) => {
             "the server is behind a symmetric NAT or a firewall that drops UDP; the NAT of this \

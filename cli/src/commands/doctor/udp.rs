@@ -23,7 +23,7 @@ pub(super) async fn silence(address: SocketAddr) -> String {
             format!("only small packets reach the server, but {remedy}")
         }
         _ => format!(
-            "no answer; the server is down, behind NAT or in another network, or a firewall drops UDP to this port, \
+            "no answer without a relay; the server is down, behind NAT or in another network, or a firewall drops UDP to this port, \
              or its packets of {needed} bytes"
         ),
     }

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
+use super::encoding::{Encoding, MIN_COMPRESSED_BYTES};
+
 /// Compression of the messages of a call, both of those that arrived and of those that are about to be sent.
 ///
 /// A transport that compresses messages attaches this value to the request. A relay passes the same value on to the next transport. This is
@@ -11,6 +13,46 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 pub(crate) struct Compression {
     pub(crate) requests: Compressed,
     pub(crate) responses: Compressed,
+    /// The encodings in which the caller takes responses.
+    pub(crate) accepted: Vec<Encoding>,
+    /// Whether this process has chosen the encoding of the requests. gRPC cannot negotiate it, so a relay
+    /// does not pass the choice of its caller on to a gRPC server.
+    #[cfg_attr(not(feature = "grpc"), allow(dead_code, reason = "iroh negotiates"))]
+    is_chosen: bool,
+}
+
+impl Compression {
+    /// Describes a call that has arrived.
+    pub(crate) fn received(requests: Option<Encoding>, accepted: Vec<Encoding>) -> Self {
+        let this = Self {
+            accepted,
+            ..Self::default()
+        };
+        this.requests.set_encoding(requests);
+        this
+    }
+
+    /// Describes a call of this process.
+    #[cfg(any(feature = "grpc", feature = "compression"))]
+    pub(crate) fn chosen(requests: Option<Encoding>, accepted: Vec<Encoding>) -> Self {
+        Self {
+            is_chosen: true,
+            ..Self::received(requests, accepted)
+        }
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(crate) fn chosen_encoding(&self) -> Option<Encoding> {
+        self.requests.encoding().filter(|_| self.is_chosen)
+    }
+
+    /// Returns an encoding that the caller accepts, if the service compresses its responses.
+    pub(crate) fn response_encoding(&self) -> Option<Encoding> {
+        let wanted = Some(self.responses.encoding()?);
+        wanted
+            .filter(|it| self.accepted.contains(it))
+            .or_else(|| self.accepted.first().copied())
+    }
 }
 
 /// Compression of the messages of one direction.
@@ -23,14 +65,15 @@ pub(crate) struct Compressed {
     arrived: AtomicBool,
     /// The numeric value of a [`Wish`].
     wish: AtomicU8,
+    /// Position in [`Encoding::ALL`], counted from one.
+    encoding: AtomicU8,
+    /// Whether the previous sender has exempted a message, perhaps because it contains a secret. A relay
+    /// reads ahead, so it compresses none of the later messages either.
+    was_plain: AtomicBool,
 }
 
 /// Choice of the sender for the next message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(
-    not(feature = "grpc"),
-    allow(dead_code, reason = "only gRPC compresses")
-)]
 pub(crate) enum Wish {
     /// The sender cannot make a choice, so that the transport may take messages in batches.
     Never,
@@ -42,18 +85,32 @@ pub(crate) enum Wish {
     Compressed,
 }
 
-#[cfg_attr(
-    not(feature = "grpc"),
-    allow(dead_code, reason = "only gRPC compresses")
-)]
 impl Compressed {
     /// Returns whether the last message that arrived was compressed.
     pub(crate) fn arrived(&self) -> bool {
         self.arrived.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_arrived(&self, compressed: bool) {
+    pub(crate) fn set_arrived(&self, compressed: bool, bytes: usize) {
+        if !compressed && bytes >= MIN_COMPRESSED_BYTES && self.encoding().is_some() {
+            self.was_plain.store(true, Ordering::Relaxed);
+        }
         self.arrived.store(compressed, Ordering::Relaxed);
+    }
+
+    pub(crate) fn encoding(&self) -> Option<Encoding> {
+        Encoding::ALL
+            .get(usize::from(
+                self.encoding.load(Ordering::Relaxed).checked_sub(1)?,
+            ))
+            .copied()
+    }
+
+    /// `None` keeps an earlier encoding.
+    pub(crate) fn set_encoding(&self, encoding: Option<Encoding>) {
+        if let Some(at) = Encoding::ALL.iter().position(|it| Some(*it) == encoding) {
+            self.encoding.store(at as u8 + 1, Ordering::Relaxed);
+        }
     }
 
     /// Announces that the sender may make a choice for each message.
@@ -76,6 +133,9 @@ impl Compressed {
 
     pub(crate) fn wish(&self) -> Wish {
         const ALL: [Wish; 4] = [Wish::Never, Wish::Unsaid, Wish::Plain, Wish::Compressed];
+        if self.was_plain.load(Ordering::Relaxed) {
+            return Wish::Plain;
+        }
         ALL[usize::from(self.wish.load(Ordering::Relaxed))]
     }
 }

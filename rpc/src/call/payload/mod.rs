@@ -7,6 +7,7 @@ mod compression;
 mod decoded;
 mod encode;
 mod encoded;
+pub(crate) mod encoding;
 mod io;
 mod resume;
 mod streaming;
@@ -15,8 +16,7 @@ pub use batch::Batch;
 pub use body::{Body, BodyStream};
 pub use channel::Sender;
 pub(crate) use compression::Compression;
-#[cfg(feature = "grpc")]
-pub(crate) use compression::Wish;
+pub(crate) use compression::{Compressed, Wish};
 pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata};
 pub(crate) use encoded::Encoded;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use futures_util::TryFutureExt as _;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 
 use super::{
     calls::Answer,
@@ -27,6 +27,7 @@ use crate::{
     connection::Destination,
     dispatch::{BoxFuture, Dispatch},
     link::{
+        compression,
         io::{CloseCode, Link},
         lane::{NotQueued, Outbox, Wake},
         limits::HEAD_ROOM_BYTES,
@@ -190,6 +191,10 @@ impl<'a, L: Link> Call<'a, L> {
             self.phase = Phase::OnStream(carry(self.connection.clone(), request));
             return Ok(());
         }
+        if let Some(request) = self.request.take_if(|it| compression::is_wanted(it)) {
+            self.phase = Phase::OnStream(compressed(self.connection, request));
+            return Ok(());
+        }
         let Some(request) = &self.request else {
             return Err(Status::internal("a call was polled after its end"));
         };
@@ -325,6 +330,26 @@ fn carry<L: Link>(
 ) -> BoxFuture<'static, Result<Response>> {
     let call = |request| async move { connection.dispatch(request).await };
     Box::pin(Delivery::carry(request, call))
+}
+
+/// Makes a call with compression, if the server's hello announces it.
+#[cold]
+fn compressed<L: Link>(
+    connection: &Connection<L>,
+    request: Request,
+) -> BoxFuture<'_, Result<Response>> {
+    Box::pin(async move {
+        let state = connection.state();
+        if state.server_sizes.get().is_none() {
+            request
+                .unsent
+                .clone()
+                .wait(state.wait_for_sizes().map(Ok))
+                .await?;
+        }
+        let encodings = state.server_encodings.get().map_or(&[][..], Vec::as_slice);
+        compression::call(connection, encodings, &state.budget, request).await
+    })
 }
 
 /// Call in the table of a lane that waits for its answer. Dropping it before the answer arrives cancels the call.

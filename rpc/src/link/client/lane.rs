@@ -13,6 +13,7 @@ use super::{
     patience::Patience,
     state::{LaneOutbox, ReadingTask, State},
 };
+use crate::call::encoding::{Encoding, listed};
 use crate::{
     call::Codec,
     link::{
@@ -208,6 +209,9 @@ impl<L: Link> Frames for Responses<L> {
                 self.state.liveness.on_pong(header.id);
                 if !payload.is_empty() {
                     self.state.on_hello(Hello::decode(payload)?);
+                    self.state
+                        .server_encodings
+                        .get_or_init(|| listed(Hello::encodings(payload), Encoding::ALL).collect());
                     self.state.on_sizes(Hello::limits(payload));
                 }
             }

@@ -69,6 +69,8 @@ pub(super) struct State<L: Link> {
     services: OnceLock<RemoteServices>,
     /// Limit for metadata from the server's first Pong.
     pub(super) server_sizes: OnceLock<SizeLimits>,
+    /// Set before `server_sizes`.
+    pub(super) server_encodings: OnceLock<Vec<crate::call::Encoding>>,
     /// Number of tasks that read responses.
     readers: watch::Sender<usize>,
 }
@@ -92,6 +94,7 @@ impl<L: Link> State<L> {
             lifecycle: Lifecycle::new(Destination::default()),
             services: OnceLock::new(),
             server_sizes: OnceLock::new(),
+            server_encodings: OnceLock::new(),
             readers: watch::Sender::new(0),
         }
     }

@@ -1,13 +1,13 @@
 //! Calls on their own stream: calls that stream messages, and calls with a large request.
 
-use std::mem;
+use std::{mem, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use tokio::task::AbortHandle;
 
 use super::{connection::Connection, permit::OwnedPermit};
 use crate::{
-    call::{Body, Codec, Request, Response},
+    call::{Body, Codec, KeepsSending, Request, Response},
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
         stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority, wire_status},
@@ -55,7 +55,15 @@ pub(super) async fn call<L: Link>(
         connection.queued(&request);
         return answer(connection, reader, codec, permit).await;
     }
-    let sender = RequestSender::spawn(writer, body);
+    if request.extension::<KeepsSending>().is_some() {
+        // The call keeps its place on the connection until both halves have ended.
+        let held = Arc::new((connection.clone(), permit));
+        let mut sender = RequestSender::spawn(writer, body, Arc::clone(&held));
+        return answer(connection, reader, codec, held)
+            .await
+            .inspect(|_| sender.0 = None);
+    }
+    let sender = RequestSender::spawn(writer, body, ());
     answer(connection, reader, codec, (permit, sender)).await
 }
 
@@ -110,13 +118,23 @@ pub(super) fn response<L: Link>(
 }
 
 /// Task that sends the messages of a request. Dropping this handle aborts the task.
-struct RequestSender(AbortHandle);
+struct RequestSender(Option<AbortHandle>);
 
 impl RequestSender {
-    fn spawn<S: SendHalf>(mut writer: CallWriter<S>, body: Body) -> Self {
+    fn spawn<S: SendHalf>(
+        mut writer: CallWriter<S>,
+        body: Body,
+        held: impl Send + 'static,
+    ) -> Self {
         let task = spawn(async move {
-            let delivered = writer.stopped();
-            match write_request(&mut writer, body).await {
+            let _held = held;
+            let mut delivered = pin!(writer.stopped());
+            let written = tokio::select! {
+                biased;
+                written = write_request(&mut writer, body) => written,
+                () = &mut delivered => return writer.reset(StreamCode::Done),
+            };
+            match written {
                 Ok(()) => delivered.await,
                 // The server stopped reading. Its response contains the reason.
                 Err(WriteError::Broken(_)) => writer.reset(StreamCode::Done),
@@ -125,13 +143,13 @@ impl RequestSender {
                 Err(WriteError::Status(_)) => writer.reset(StreamCode::Cancelled),
             }
         });
-        Self(task.abort_handle())
+        Self(Some(task.abort_handle()))
     }
 }
 
 impl Drop for RequestSender {
     fn drop(&mut self) {
-        self.0.abort();
+        self.0.iter().for_each(AbortHandle::abort);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
     platform::{Instant, spawn, timeout},
 };
 use crate::{
-    call::{Body, Codec, Response},
+    call::{Body, Codec, Encoding, Response, encoding},
     dispatch::Dispatch,
     link::{
         budget::unread_exceeded,
@@ -31,7 +31,7 @@ use crate::{
     },
     method::Priority,
     observe,
-    server::{HandlerFuture, Started, too_many_trailers},
+    server::{Started, too_many_trailers},
     status::{Result, Status},
     wire::{
         self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
@@ -62,6 +62,9 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         put_frame(out, FrameType::Pong, None, false, ping, |out| {
             state.hello().encode(out);
             Hello::put_limits(state.sizes, out);
+            if !Encoding::ALL.is_empty() {
+                Hello::put_encodings(&encoding::names(Encoding::ALL), out);
+            }
         })
     });
     let requests = Requests {
@@ -206,7 +209,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         let body = Body::one(Bytes::copy_from_slice(message));
         let request = self.state.request(target, head, codec, body);
         let deadline = request.deadline;
-        let started = HandlerFuture::new(&self.state.dispatch, request).start();
+        let started = self.state.call(request).start();
         let call = match started {
             Started::Waits(call) => call,
             Started::Done(result) => {

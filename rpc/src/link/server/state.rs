@@ -17,6 +17,7 @@ use crate::{
     dispatch::Dispatch,
     link::{
         budget::Budget,
+        compression::{self, Served},
         io::{CloseCode, Link},
         lane::{Outbox, Wake},
         limits::{MAX_LANES_PER_CONNECTION, MAX_UNREAD_STREAMS},
@@ -26,6 +27,7 @@ use crate::{
     method::Priority,
     peers::Session,
     platform::lock,
+    server::HandlerFuture,
     status::{OneLine, Status},
     wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
 };
@@ -95,6 +97,18 @@ impl<L: Link, D: Dispatch> State<L, D> {
             has_lost_responses: AtomicBool::new(false),
             on_cut: Notify::new(),
         }
+    }
+
+    /// Passes a request to the services.
+    #[inline]
+    pub(super) fn call(&self, request: Request) -> HandlerFuture {
+        if compression::is_announced(&request.metadata) {
+            return HandlerFuture::new(
+                &Arc::new(Served(Arc::clone(&self.dispatch), self.budget.clone())),
+                request,
+            );
+        }
+        HandlerFuture::new(&self.dispatch, request)
     }
 
     pub(super) fn direction(&self) -> MutexGuard<'_, Direction> {

@@ -16,7 +16,7 @@ use crate::{
     metadata::Metadata,
     method::MethodDescriptor,
     platform::{Instant, sleep_until},
-    server::{HandlerFuture, too_many_trailers},
+    server::too_many_trailers,
     status::Status,
     wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
 };
@@ -90,7 +90,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     subscribed
         .iter()
         .for_each(|it| request.set_extension(it.clone()));
-    let call = HandlerFuture::new(&state.dispatch, request);
+    let call = state.call(request);
     if header.oneway {
         // The client stops reading immediately. For a one-way call this is no cancellation.
         let _ = call.await;

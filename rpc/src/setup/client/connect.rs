@@ -20,7 +20,7 @@ use crate::transport::grpc::ClientTls;
 use crate::transport::grpc::GrpcConnector;
 use crate::{
     call::Hook,
-    dispatch::{BoxFuture, Channel, Connect},
+    dispatch::{BoxFuture, Channel, Connect, Layer, LayerState},
     platform::shared_runtime,
     pool::{Pool, PoolConfig, RESTART_TIME},
     runner::{DualChannel, Prefer},
@@ -199,6 +199,22 @@ impl<T> Connecting<T> {
         self
     }
 
+    /// Adds middleware, such as a [`CallPolicy`](crate::middleware::CallPolicy). Calls pass the last layer first.
+    pub fn layer(mut self, layer: impl Layer) -> Self {
+        let state = LayerState::default();
+        self.settings
+            .layers
+            .push(move |it| Channel::new(layer.layer_shared(it, &state)));
+        self
+    }
+
+    /// Enables compression. See [`Channel::compress`].
+    #[cfg(feature = "compression")]
+    pub fn compress(mut self, encoding: crate::call::Encoding) -> Self {
+        self.settings.layers.push(move |it| it.compress(encoding));
+        self
+    }
+
     /// Lets the server call `services` over the same connection, as the [guide](crate::guide::peers)
     /// describes. gRPC has no such calls.
     ///
@@ -321,7 +337,9 @@ impl Settings {
                     .await?
                     .channel())
                 }
-                [target] => Ok(self.channel(target).await?.limits(self.sizes)),
+                [target] => Ok(self
+                    .layers
+                    .around(self.channel(target).await?.limits(self.sizes))),
                 _ => Ok(Group::open(self).await?.channel()),
             }
         })

@@ -79,7 +79,11 @@ impl Group {
     /// Closing the channel closes the group.
     #[must_use]
     pub fn channel(&self) -> Channel {
-        let channel = Channel::new(self.pooled.clone()).limits(self.members.settings.sizes);
+        let channel = self
+            .members
+            .settings
+            .layers
+            .around(Channel::new(self.pooled.clone()).limits(self.members.settings.sizes));
         // Closing the group accounts for all its calls, however new the handle is.
         channel.deliveries.own_failures.store(0, Ordering::Relaxed);
         channel
@@ -106,7 +110,10 @@ impl Group {
             .map(|it| {
                 (
                     format!("{:?}", it.peer()),
-                    Channel::new(it).limits(self.members.settings.sizes),
+                    self.members
+                        .settings
+                        .layers
+                        .around(Channel::new(it).limits(self.members.settings.sizes)),
                 )
             })
             .collect()

@@ -6,6 +6,7 @@
 
 mod connect;
 mod group;
+mod layers;
 mod members;
 mod settings;
 

@@ -36,6 +36,7 @@ pub(super) struct Settings {
     pub(super) is_lazy: bool,
     pub(super) sizes: SizeLimits,
     pub(super) max_silence: Option<std::time::Duration>,
+    pub(super) layers: super::layers::Layers,
     pub(super) pool: Option<PoolConfig>,
     pub(super) login: Option<Hook<Channel>>,
     /// The host that connects, in a simulation.

@@ -69,6 +69,7 @@ mod server;
 mod socket;
 #[cfg(feature = "grpc-tls")]
 mod tls;
+mod tonic_client;
 mod tonic_code;
 
 #[cfg(feature = "grpc-web")]

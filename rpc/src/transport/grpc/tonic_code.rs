@@ -18,6 +18,7 @@ use super::{
     client::Grpc,
     protocol::status,
     server::{GrpcService, TonicService, answer_by_tonic},
+    tonic_client::LikeTonic,
 };
 use crate::{
     dispatch::{BoxFuture, Channel},
@@ -30,7 +31,9 @@ impl Router {
     /// Adds an unmodified service of tonic, with its interceptors, on all transports.
     ///
     /// The extensions of its requests contain the [`Peer`](crate::Peer) and the
-    /// [`Session`](crate::peers::Session) of the caller. The layers, the limits and the migration
+    /// [`Session`](crate::peers::Session) of the caller, the values of
+    /// [`set_http_extension`](crate::call::Request::set_http_extension), and over gRPC the addresses and
+    /// certificates, as in tonic's server. The layers, the limits and the migration
     /// of the router apply. Its methods are known only by their paths, so metrics count them
     /// together, and reflection describes them only if tonic's reflection is added too.
     ///
@@ -59,10 +62,11 @@ impl Channel {
     /// Converts the channel for an unmodified client of tonic:
     /// `GreeterClient::new(connect(ticket).await?.into_tonic())`.
     ///
-    /// Methods are known only by their paths, so no call counts as idempotent.
+    /// Methods are known only by their paths, so no call counts as idempotent. A
+    /// [`CallPolicy`](crate::middleware::CallPolicy) enables retries.
     #[must_use]
     pub fn into_tonic(self) -> TonicChannel {
-        GrpcService::new(Relay::new(self))
+        GrpcService::new(Relay::new(Self::new(LikeTonic { inner: self })))
     }
 }
 

@@ -545,7 +545,8 @@ fn broken(error: ConnectionError) -> Broken {
             String::from_utf8_lossy(&close.reason).into_owned(),
         ),
         ConnectionError::LocallyClosed => Broken::Lost(
-            "this side closed it, usually because the peer stopped answering".to_owned(),
+            "this side closed it, usually because the peer stopped answering (`max_silence`)"
+                .to_owned(),
         ),
         ConnectionError::TimedOut => {
             Broken::Lost("timed out; a longer `max_silence` must be set on both sides".to_owned())

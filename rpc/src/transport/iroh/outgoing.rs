@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     call::{Delivery, Request, Response, observe},
-    dispatch::{BoxFuture, Channel, Dispatch},
-    middleware::as_inner,
+    dispatch::{BoxFuture, Channel, Dispatch, as_inner},
     peers::Activity,
     status::Result,
 };

@@ -256,7 +256,7 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
         },
         _ if is_denial(error) && has_token => "refuses the token, or admits only certain keys".to_owned(),
         _ if is_denial(error) => "admits only certain keys, or needs a token; set it with --relay-token-file, \
-              `relay_token_file` or `NetworkConfig::relay_token`"
+              `relay_token_file`, `NetworkConfig::relay_token`, or the file `relay-token` in the folder of a cluster"
             .to_owned(),
         (ConnectError::Websocket { .. }, _) if IS_BROWSER => {
             "cannot be reached; the console of the browser shows the cause".to_owned()

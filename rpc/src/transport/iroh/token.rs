@@ -38,11 +38,10 @@ impl Tokens {
         let [bound, in_url] = [&self.bound, &self.in_urls].map(|it| it.get(&origin(relay)));
         let unbound = self.unbound.as_ref().filter(|_| is_safe);
         // The token in an old ticket may have been replaced.
-        bound.or(if is_configured {
-            in_url.or(unbound)
-        } else {
-            unbound.or(in_url)
-        })
+        bound
+            .or_else(|| in_url.filter(|_| is_configured))
+            .or(unbound)
+            .or(in_url)
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -58,7 +58,7 @@ impl Default for MessageOptions {
     fn default() -> Self {
         Self {
             accept: Encoding::ALL.to_vec(),
-            accept_header: encoding::list(Encoding::ALL),
+            accept_header: headers::encodings(Encoding::ALL),
             send: None,
             user_agent: None,
         }
@@ -67,7 +67,7 @@ impl Default for MessageOptions {
 
 impl MessageOptions {
     pub(crate) fn set_accept(&mut self, encodings: &[Encoding]) {
-        self.accept_header = encoding::list(encodings);
+        self.accept_header = headers::encodings(encodings);
         self.accept = encodings.to_vec();
     }
 
@@ -76,8 +76,12 @@ impl MessageOptions {
     }
 
     /// Returns whether requests may be compressed.
-    pub(crate) const fn compresses(&self) -> bool {
-        self.send.is_some()
+    pub(crate) fn encoding(&self, request: &Request) -> Option<Encoding> {
+        request
+            .compression
+            .as_ref()
+            .and_then(|it| it.chosen_encoding())
+            .or(self.send)
     }
 
     pub(crate) fn set_user_agent(&mut self, user_agent: HeaderValue) {
@@ -124,6 +128,7 @@ pub(crate) fn encode_request(
     origin: &Origin,
 ) -> Result<(http::Request<Outbound>, PendingCall)> {
     let (head, pending) = encode_head(&request, options, origin)?;
+    let encoding = options.encoding(&request);
     let Request {
         method,
         body,
@@ -131,7 +136,7 @@ pub(crate) fn encode_request(
         sizes,
         ..
     } = request;
-    let body = Outbound::new(body, method, options.send, Side::Client)
+    let body = Outbound::new(body, method, encoding, Side::Client)
         .with_compression(compression)
         .with_sizes(sizes);
     Ok((head.map(|()| body), pending))
@@ -188,7 +193,7 @@ fn head(
     }
     if request.extension::<Probe>().is_some() {
         headers.insert(GRPC_ENCODING, HeaderValue::from_static("blixard-probe"));
-    } else if let Some(encoding) = options.send {
+    } else if let Some(encoding) = options.encoding(request) {
         headers.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
     }
     if let Some(accepted) = &options.accept_header {
@@ -301,6 +306,9 @@ impl PendingCall {
             })));
         }
         let encoding = self.check_head(&parts.headers)?;
+        if let Some(compression) = &self.compression {
+            compression.responses.set_encoding(encoding);
+        }
         let metadata = headers::read(&parts.headers)
             .map_err(|unreadable| unreadable.status(self.method.path()))?;
         let single = self

@@ -75,7 +75,7 @@ impl Handover {
         method.is_some_and(|method| method.shape == Shape::Unary)
             && message.is_some_and(|message| message.len() <= COPIED_BYTES)
             && request.priority != Priority::Critical
-            && !streams.options.compresses()
+            && streams.options.encoding(request).is_none()
             && metadata_fits(&request.metadata)
     }
 

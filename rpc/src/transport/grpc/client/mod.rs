@@ -6,6 +6,7 @@ mod connection;
 mod connector;
 mod handover;
 mod happy_eyeballs;
+mod hosted;
 mod pins;
 mod refusals;
 mod streams;

@@ -12,11 +12,12 @@ use h2::{
     SendStream,
     client::{ResponseFuture, SendRequest},
 };
+use sync_wrapper::SyncWrapper;
 use tokio::task::AbortHandle;
 
 use super::call::{MessageOptions, Origin, PendingCall, encode_head, encode_request};
 use crate::{
-    call::{Request, Response},
+    call::{KeepsSending, Request, Response},
     platform::Handle,
     status::Result,
     transport::grpc::{
@@ -46,7 +47,9 @@ impl Streams {
         request: Request,
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
-        let (started, pump) = self.start(request)?;
+        let keeps_sending = request.extension::<KeepsSending>().is_some();
+        let (mut started, pump) = self.start(request)?;
+        started.keeps_sending = keeps_sending;
         self.finish(started, pump, guard).await
     }
 
@@ -64,11 +67,21 @@ impl Streams {
             Pin::new(&mut response).poll(cx)
         });
         let head = self.head(head.await, &started.pending, started.written_before)?;
+        let mut guard = Some(guard);
+        let mut held = None;
+        if let Some(mut pump) = pump.take_if(|_| started.keeps_sending) {
+            // The call keeps its place on the connection until both halves have ended.
+            let guard = Arc::clone(held.insert(Arc::new(SyncWrapper::new(guard.take()))));
+            self.runtime.spawn(async move {
+                poll_fn(|cx| pump.poll(cx)).await;
+                drop(guard);
+            });
+        }
         // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task.
         let sending = pump.map(|pump| Sending::spawn(&self.runtime, pump));
         started
             .pending
-            .decode_response(head, (sending, guard))
+            .decode_response(head, (sending, guard, held))
             .await
     }
 
@@ -132,6 +145,7 @@ impl Streams {
             pending,
             response,
             written_before,
+            keeps_sending: false,
         };
         Ok((started, stream))
     }
@@ -177,6 +191,7 @@ pub(super) struct Started {
     response: ResponseFuture,
     /// Bytes that the connection had written before the request.
     written_before: usize,
+    keeps_sending: bool,
 }
 
 /// Task that sends the remaining requests of a call. Dropping it stops the task, and `h2` resets the stream.

@@ -12,17 +12,17 @@ use std::{
 use bytes::Bytes;
 use http::Uri;
 use http_body::{Body as HttpBody, Frame};
-use tonic::{body::Body as TonicBody, transport::server::TcpConnectInfo};
+use tonic::body::Body as TonicBody;
 
 use super::{
     call::{MessageOptions, Origin, encode_request},
     confirm::Confirmed,
+    hosted::Caller,
 };
-use crate::call::HttpCaller;
+
 use crate::{
-    call::{Request, Response},
+    call::{KeepsSending, Peer, Request, Response},
     dispatch::Dispatch,
-    peers::Session,
     status::{Result, Status},
     transport::grpc::http2::lock,
     transport::grpc::protocol::{
@@ -75,7 +75,7 @@ impl<S> Grpc<S> {
     pub(crate) fn in_process(service: S) -> Self {
         Self {
             is_in_process: true,
-            ..Self::new(service).accept_compressed(&[])
+            ..Self::new(service)
         }
     }
 
@@ -120,16 +120,21 @@ where
 {
     async fn call(self, request: Request) -> Result<Response> {
         let (streams, unsent) = (request.body.is_stream(), request.unsent.clone());
-        let caller = self.is_in_process.then(|| caller(&request));
+        let caller = self.is_in_process.then(|| Caller::of(&request));
+        // The requests of a remote caller report its cancellation themselves.
+        let keeps_sending = request.extension::<KeepsSending>().is_some()
+            || self.is_in_process && request.peer != Peer::Memory;
         let (mut request, pending) = encode_request(request, &self.options, &self.origin)?;
-        *request.extensions_mut() = caller.unwrap_or_default();
+        if let Some(caller) = caller {
+            caller.describe(&mut request);
+        }
         let mut service = self.service;
         let ready = async {
             let ready = poll_fn(|cx| service.poll_ready(cx)).await;
             ready.map_err(|error| status::of_error(error, pending.path(), Sent::No))
         };
         unsent.wait(ready).await?;
-        let (request, end) = if streams {
+        let (request, mut end) = if streams {
             let (parts, body) = request.into_parts();
             let (body, end) = abortable(body);
             (
@@ -143,6 +148,9 @@ where
             .call(request)
             .await
             .map_err(|error| status::of_error(error, pending.path(), Sent::Maybe))?;
+        if let Some(end) = end.as_mut().filter(|_| keeps_sending) {
+            end.0 = None;
+        }
         pending
             .decode_response(response.map(TonicBody::new), end)
             .await
@@ -190,32 +198,6 @@ impl<S> fmt::Debug for Grpc<S> {
     }
 }
 
-/// Returns the extensions that describe the caller to a service of tonic.
-fn caller(request: &Request) -> http::Extensions {
-    let mut extensions: http::Extensions = request.extension().cloned().unwrap_or_default();
-    extensions.insert(request.peer.clone());
-    if let Some(session) = request.extension::<Session>() {
-        extensions.insert(session.clone());
-    }
-    if let Some(caller) = request.extension::<HttpCaller>() {
-        extensions.insert(caller.clone());
-        if caller.address.is_some() {
-            extensions.get_or_insert(TcpConnectInfo {
-                local_addr: None,
-                remote_addr: caller.address,
-            });
-        }
-        #[cfg(unix)]
-        if caller.unix_credentials.is_some() {
-            extensions.get_or_insert(tonic::transport::server::UdsConnectInfo {
-                peer_addr: None,
-                peer_cred: caller.unix_credentials,
-            });
-        }
-    }
-    extensions
-}
-
 /// Splits a request body into the body and a guard. Dropping the guard ends the body with an error, and HTTP/2 resets the stream.
 fn abortable(body: Outbound) -> (AbortableBody, AbortOnDrop) {
     let shared = Arc::new(Mutex::new(AbortState {
@@ -223,7 +205,10 @@ fn abortable(body: Outbound) -> (AbortableBody, AbortOnDrop) {
         ended: false,
         sender: None,
     }));
-    (AbortableBody(Arc::clone(&shared)), AbortOnDrop(shared))
+    (
+        AbortableBody(Arc::clone(&shared)),
+        AbortOnDrop(Some(shared)),
+    )
 }
 
 struct AbortState {
@@ -270,12 +255,13 @@ impl HttpBody for AbortableBody {
 }
 
 /// Ends the request body when it is dropped.
-struct AbortOnDrop(Arc<Mutex<AbortState>>);
+struct AbortOnDrop(Option<Arc<Mutex<AbortState>>>);
 
 impl Drop for AbortOnDrop {
     fn drop(&mut self) {
+        let Some(shared) = &self.0 else { return };
         let (body, sender) = {
-            let mut shared = lock(&self.0);
+            let mut shared = lock(shared);
             shared.ended = true;
             (shared.body.take(), shared.sender.take())
         };

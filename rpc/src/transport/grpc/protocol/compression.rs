@@ -2,13 +2,9 @@
 
 use std::{fmt, sync::Arc};
 
-use crate::size_limits::SizeLimits;
 use crate::{
-    call::{Codec, Compression as Messages, Request, Response},
-    connection::ChannelState,
-    connection::Destination,
-    dispatch::{BoxFuture, Dispatch, Layer},
-    method::{MethodDescriptor, ServiceDescriptor},
+    call::{Compression as Messages, Request, Response},
+    dispatch::{Dispatch, Layer, as_inner},
     status::Result,
 };
 
@@ -93,32 +89,10 @@ pub struct Compressing<D> {
 impl<D: Dispatch> Dispatch for Compressing<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         // Reset for every call, since transports without compression do not set the flag.
-        self.compression.0.responses.set_arrived(false);
+        self.compression.0.responses.set_arrived(false, 0);
         request.compression = Some(Arc::clone(&self.compression.0));
         self.inner.dispatch(request)
     }
 
-    fn size_limits(&self) -> SizeLimits {
-        self.inner.size_limits()
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        self.inner.destination()
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        self.inner.channel_state()
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        self.inner.close_channel()
-    }
-
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve(path)
-    }
+    as_inner!();
 }

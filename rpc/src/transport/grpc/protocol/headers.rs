@@ -8,6 +8,7 @@ use base64::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
+use super::encoding::{Encoding, names};
 use crate::size_limits::SizeLimits;
 use crate::{
     metadata::{ENTRY_OVERHEAD_BYTES, Metadata},
@@ -138,6 +139,11 @@ pub(crate) fn write(metadata: &Metadata, headers: &mut HeaderMap) {
             headers.append(name, value);
         }
     }
+}
+
+/// Returns the value of `grpc-accept-encoding`, or `None` if only `identity` is accepted.
+pub(crate) fn encodings(accepted: &[Encoding]) -> Option<HeaderValue> {
+    accepted.first().and_then(|_| names(accepted).parse().ok())
 }
 
 /// Returns whether the content type is `application/grpc`, with or without a codec. Other types with the same beginning, such as

@@ -173,9 +173,10 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Batch, BodyError<B::Error>>>> {
         if self.ahead.is_none()
+            && self.encoding.is_none()
             && let Some(batch) = self.deframer.whole_messages(self.limit_bytes)
         {
-            self.note(false);
+            self.note(false, 0);
             return Poll::Ready(Some(Ok(batch)));
         }
         self.poll_message(cx)
@@ -313,17 +314,17 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
             self.single_bytes += message.len();
         }
         self.charge()?;
-        self.note(compressed);
+        self.note(compressed, message.len());
         Ok(Some(message))
     }
 
-    fn note(&self, compressed: bool) {
+    fn note(&self, compressed: bool, bytes: usize) {
         if let Some(compression) = &self.compression {
             let messages = match self.side {
                 Side::Client => &compression.responses,
                 Side::Server => &compression.requests,
             };
-            messages.set_arrived(compressed);
+            messages.set_arrived(compressed, bytes);
         }
     }
 

@@ -1,7 +1,6 @@
 //! The gRPC protocol over HTTP: message framing and compression, headers, timeouts and trailers. Clients and servers share it.
 
 mod compression;
-pub(super) mod encoding;
 mod frame;
 pub(super) mod headers;
 mod inbound;
@@ -24,3 +23,4 @@ pub(super) use self::{
     inbound::{Inbound, Next, Requests, Responses},
     outbound::{COPIED_BYTES, Cancelled, Outbound, Side},
 };
+pub(crate) use crate::call::encoding;

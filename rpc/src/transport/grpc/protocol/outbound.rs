@@ -14,7 +14,7 @@ use http_body::Frame;
 use tokio::time::Instant;
 
 use super::{
-    encoding::{Encoding, MIN_COMPRESSED_BYTES},
+    encoding::Encoding,
     frame::{PREFIX_BYTES, put_prefix},
     status,
 };
@@ -210,19 +210,12 @@ impl Outbound {
             self.sizes.message_bytes(),
             self.method.path(),
         )?;
-        if let Some(encoding) = self.encoding {
-            let (min_bytes, max_bytes) = match self.wish() {
-                Wish::Never | Wish::Unsaid => (MIN_COMPRESSED_BYTES, message.len().max(1) - 1),
-                Wish::Compressed => (0, self.sizes.message_bytes()),
-                Wish::Plain => (usize::MAX, 0),
-            };
-            if message.len() >= min_bytes {
-                let compressed = encoding.compress(&message)?;
-                if compressed.len() <= max_bytes {
-                    self.put_framed(true, compressed.into());
-                    return Ok(());
-                }
-            }
+        if let Some(encoding) = self.encoding
+            && let Some(compressed) =
+                encoding.compress_as(self.wish(), &message, self.sizes.message_bytes())?
+        {
+            self.put_framed(true, compressed.into());
+            return Ok(());
         }
         self.put_framed(false, message);
         Ok(())

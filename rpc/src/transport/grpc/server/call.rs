@@ -82,7 +82,7 @@ impl MessageOptions {
     ) -> Self {
         let inbound_bytes = Quota::new(max_inbound_bytes, MIN_RESERVED_BYTES);
         Self {
-            accept_header: encoding::list(&accept),
+            accept_header: headers::encodings(&accept),
             accept,
             send,
             max_message_bytes,
@@ -108,11 +108,11 @@ impl MessageOptions {
 
     /// Returns the encoding of responses to a client that accepts these encodings.
     pub(super) fn response_encoding(&self, accepted: Option<&HeaderValue>) -> Option<Encoding> {
-        encoding::choose(accepted, &self.send)
+        encoding::listed(accepted?.as_bytes(), &self.send).next()
     }
 
     pub(crate) fn set_accept(&mut self, encodings: &[Encoding]) {
-        self.accept_header = encoding::list(encodings);
+        self.accept_header = headers::encodings(encodings);
         self.accept = encodings.to_vec();
     }
 
@@ -210,8 +210,16 @@ where
     if !parts.extensions.is_empty() {
         request.set_extension(parts.extensions);
     }
-    let responses = options.response_encoding(headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING));
-    request.compression = (encoding.is_some() || responses.is_some()).then(Arc::default);
+    let accepted = headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING);
+    let responses = options.response_encoding(accepted);
+    // A service of tonic, or the server behind a relay, decides itself whether it compresses.
+    let accepted = accepted.filter(|_| request.method.descriptor().is_none());
+    let accepted = Vec::from_iter(encoding::listed(
+        accepted.map_or(&[], HeaderValue::as_bytes),
+        Encoding::ALL,
+    ));
+    request.compression = (encoding.or(responses).is_some() || !accepted.is_empty())
+        .then(|| Arc::new(Compression::received(encoding, accepted)));
     let reply = Reply {
         sizes: request.sizes,
         method: request.method.clone(),
@@ -273,7 +281,10 @@ impl Reply<'_> {
         }
     }
 
-    pub(super) fn with(self, answered: Result<Response>) -> http::Response<Outbound> {
+    pub(super) fn with(mut self, answered: Result<Response>) -> http::Response<Outbound> {
+        self.encoding = self
+            .encoding
+            .or_else(|| self.compression.as_ref()?.response_encoding());
         let mut response = match answered {
             Ok(Response { metadata, body }) => {
                 let body = Outbound::new(body, self.method, self.encoding, Side::Server)
@@ -378,10 +389,11 @@ impl Head {
             Some(name) => Some(encoding::find(name, &options.accept).ok_or_else(|| {
                 Refusal::Encoding(
                     Status::unimplemented(format!(
-                        "{}: the server does not accept the encoding {:?}; accepted encodings: {}",
+                        "{}: the server does not accept the encoding {:?}; accepted encodings: {}{}",
                         method.path(),
                         shortened(name),
-                        encoding::names(&options.accept)
+                        encoding::names(&options.accept),
+                        if Encoding::ALL.is_empty() { "; blixard-rpc needs its feature `grpc-compression`" } else { "" }
                     ))
                     .with_not_accepted(),
                 )

@@ -1,21 +1,25 @@
 //! [`Callers`]: passes an [`HttpCaller`] to the handlers of a connection.
 
-use std::{any::Any, sync::OnceLock};
+use std::{
+    any::Any,
+    panic::AssertUnwindSafe,
+    sync::{Arc, OnceLock},
+};
 
 use http::{
     HeaderMap, HeaderValue, Uri,
     header::{HOST, USER_AGENT},
 };
-use tonic::transport::server as tonic_server;
+use tonic::transport::server::{self as tonic_server, Connected};
 
 use crate::{
     call::{Extensions, HttpCaller, Peer},
-    transport::grpc::protocol::headers::find,
+    transport::grpc::{protocol::headers::find, socket::Rewind},
 };
 
 /// Creates the extensions of the calls on one connection.
 pub(crate) struct Callers {
-    socket: HttpCaller,
+    pub(super) socket: HttpCaller,
     base: Extensions,
     /// Most clients send the same headers with each call. These calls share the first value.
     first: OnceLock<(HttpCaller, Extensions)>,
@@ -43,7 +47,7 @@ impl Callers {
             let caller = HttpCaller {
                 authority: authority.map(text),
                 user_agent: user_agent.map(text),
-                ..self.socket
+                ..self.socket.clone()
             };
             let mut extensions = self.base.clone();
             extensions.insert(caller.clone());
@@ -61,12 +65,23 @@ impl Callers {
 }
 
 /// Describes the client of an accepted socket.
-#[cfg_attr(
-    not(unix),
-    allow(unused_variables, reason = "only Unix sockets have credentials")
-)]
 pub(super) fn of_socket(io: &dyn Any, peer: &Peer) -> HttpCaller {
+    let mut for_tonic = http::Extensions::new();
+    if let Peer::Address(address) = peer {
+        let local_addr = io
+            .downcast_ref::<tokio::net::TcpStream>()
+            .and_then(|it| it.local_addr().ok());
+        for_tonic.insert(tonic_server::TcpConnectInfo {
+            local_addr,
+            remote_addr: Some(*address),
+        });
+    }
+    #[cfg(unix)]
+    if let Some(stream) = io.downcast_ref::<tokio::net::UnixStream>() {
+        for_tonic.insert(stream.connect_info());
+    }
     HttpCaller {
+        for_tonic: Some(Arc::new(AssertUnwindSafe(for_tonic))),
         address: match peer {
             Peer::Address(address) => Some(*address),
             _ => None,
@@ -76,6 +91,32 @@ pub(super) fn of_socket(io: &dyn Any, peer: &Peer) -> HttpCaller {
             .downcast_ref::<tokio::net::UnixStream>()
             .and_then(|it| it.peer_cred().ok()),
         ..HttpCaller::default()
+    }
+}
+
+/// Adds the certificates of the client.
+#[cfg(feature = "grpc-tls")]
+pub(super) fn with_tls<I>(
+    mut caller: HttpCaller,
+    stream: &tokio_rustls::server::TlsStream<Rewind<I>>,
+) -> HttpCaller {
+    if let Some(extensions) = caller.for_tonic.as_mut().and_then(Arc::get_mut) {
+        let mut tls = stream.connect_info();
+        extensions.get().inspect(|it| tls.get_mut().clone_from(it));
+        extensions.insert(tls);
+    }
+    caller
+}
+
+/// tonic creates a `TlsConnectInfo` only from a stream with this trait.
+impl<I> Connected for Rewind<I> {
+    type ConnectInfo = tonic_server::TcpConnectInfo;
+
+    fn connect_info(&self) -> Self::ConnectInfo {
+        Self::ConnectInfo {
+            local_addr: None,
+            remote_addr: None,
+        }
     }
 }
 

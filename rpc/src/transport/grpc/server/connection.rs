@@ -441,6 +441,9 @@ impl ConnectionContext {
             TonicBody::new(body)
         });
         request.extensions_mut().insert(self.peer.clone());
+        if let Some(connection) = &self.callers.socket.for_tonic {
+            request.extensions_mut().extend(connection.0.clone());
+        }
         answer_by_tonic(service, request).await
     }
 }

@@ -78,6 +78,12 @@ impl GrpcServer {
     /// Creates a server with the given limits.
     #[must_use]
     pub fn with_config(router: Router, mut config: GrpcConfig) -> Self {
+        let send = router
+            .encoding
+            .iter()
+            .flat_map(|first| [first].into_iter().chain(Encoding::ALL))
+            .copied()
+            .collect();
         if config.keep_alive == GrpcConfig::default().keep_alive {
             config.keep_alive = router
                 .max_silence
@@ -88,7 +94,7 @@ impl GrpcServer {
             router,
             config,
             accept: Encoding::ALL.to_vec(),
-            send: Vec::new(),
+            send,
             tonic_services: HashMap::new(),
             max_age: MaxAge::default(),
             max_unread_bytes: MAX_UNREAD_BYTES,

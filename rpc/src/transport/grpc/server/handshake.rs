@@ -147,6 +147,7 @@ where
             )
         })?;
         let peer = certified.unwrap_or(peer);
+        let socket = (super::caller::with_tls(socket.0, &stream), socket.1);
         return take_place(open, pending, handshake, Rewind::new(stream), peer, socket).await;
     }
     let Security { .. } = security;

@@ -172,7 +172,9 @@ impl Listener for tokio::net::UnixListener {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use socket2::SockRef;
+
+    use super::{Listener, TcpListener, TcpStream};
 
     #[tokio::test]
     async fn the_system_asks_whether_a_client_is_there() {
@@ -180,6 +182,6 @@ mod tests {
         let address = Listener::local_addr(&listener).unwrap();
         let _client = TcpStream::connect(address).await.unwrap();
         let (stream, _) = Listener::accept(&mut listener).await.unwrap();
-        assert!(socket2::SockRef::from(&stream).keepalive().unwrap());
+        assert!(SockRef::from(&stream).keepalive().unwrap());
     }
 }

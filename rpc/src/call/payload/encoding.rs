@@ -1,7 +1,6 @@
 //! [`Encoding`]: compression of messages, with a limit for the decompressed size.
 
-use http::HeaderValue;
-
+use super::Wish;
 use crate::status::{Result, Status};
 
 /// Encodings for compressed messages. Each message is compressed separately.
@@ -9,24 +8,24 @@ use crate::status::{Result, Status};
 #[non_exhaustive]
 pub enum Encoding {
     /// `gzip`, which every gRPC library supports.
-    #[cfg(feature = "grpc-compression")]
+    #[cfg(feature = "compression")]
     Gzip,
     /// `zstd`, which is faster and compresses better than `gzip`. Both sides must support it.
-    #[cfg(feature = "grpc-compression")]
+    #[cfg(feature = "compression")]
     Zstd,
     /// `deflate`: the format of zlib, which the libraries for C++, Python and Node offer.
-    #[cfg(feature = "grpc-compression")]
+    #[cfg(feature = "compression")]
     Deflate,
 }
 
 impl Encoding {
     /// All encodings that this build supports, in order of preference.
     pub const ALL: &'static [Self] = &[
-        #[cfg(feature = "grpc-compression")]
+        #[cfg(feature = "compression")]
         Self::Zstd,
-        #[cfg(feature = "grpc-compression")]
+        #[cfg(feature = "compression")]
         Self::Gzip,
-        #[cfg(feature = "grpc-compression")]
+        #[cfg(feature = "compression")]
         Self::Deflate,
     ];
 
@@ -34,11 +33,11 @@ impl Encoding {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            #[cfg(feature = "grpc-compression")]
+            #[cfg(feature = "compression")]
             Self::Gzip => "gzip",
-            #[cfg(feature = "grpc-compression")]
+            #[cfg(feature = "compression")]
             Self::Zstd => "zstd",
-            #[cfg(feature = "grpc-compression")]
+            #[cfg(feature = "compression")]
             Self::Deflate => "deflate",
         }
     }
@@ -51,6 +50,23 @@ impl Encoding {
         codecs::compress(self, message).map_err(|error: std::io::Error| {
             Status::internal(format!("a message cannot be compressed: {error}")).with_source(error)
         })
+    }
+
+    /// Compresses a message, unless the sender's choice or the gain speaks against it.
+    pub(crate) fn compress_as(
+        self,
+        wish: Wish,
+        message: &[u8],
+        limit_bytes: usize,
+    ) -> Result<Option<Vec<u8>>> {
+        let max_bytes = match wish {
+            Wish::Compressed => limit_bytes,
+            Wish::Never | Wish::Unsaid if message.len() >= MIN_COMPRESSED_BYTES => {
+                message.len() - 1
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(self.compress(message)?).filter(|it| it.len() <= max_bytes))
     }
 
     /// Decompresses a message to at most `limit_bytes` bytes.
@@ -79,14 +95,6 @@ impl Encoding {
     }
 }
 
-/// Returns the value of the `grpc-accept-encoding` header, such as `identity,zstd,gzip`. Returns `None` if only `identity` is accepted.
-pub(crate) fn list(encodings: &[Encoding]) -> Option<HeaderValue> {
-    if encodings.is_empty() {
-        return None;
-    }
-    HeaderValue::from_str(&names(encodings)).ok()
-}
-
 /// Returns the names of the encodings, separated by commas and starting with `identity`.
 pub(crate) fn names(encodings: &[Encoding]) -> String {
     encodings
@@ -103,14 +111,10 @@ pub(crate) fn find(name: &[u8], ours: &[Encoding]) -> Option<Encoding> {
         .find(|encoding| encoding.name().as_bytes() == name)
 }
 
-/// Returns the first of `ours` that the peer accepts according to its `grpc-accept-encoding` header.
-pub(crate) fn choose(accepted: Option<&HeaderValue>, ours: &[Encoding]) -> Option<Encoding> {
-    if ours.is_empty() {
-        return None;
-    }
-    let accepted = accepted?.as_bytes();
-    ours.iter().copied().find(|encoding| {
-        accepted
+/// Returns those of `ours` that a list of [`names`] contains.
+pub(crate) fn listed(names: &[u8], ours: &[Encoding]) -> impl Iterator<Item = Encoding> {
+    ours.iter().copied().filter(|encoding| {
+        names
             .split(|byte| *byte == b',')
             .any(|name| name.trim_ascii() == encoding.name().as_bytes())
     })
@@ -119,7 +123,7 @@ pub(crate) fn choose(accepted: Option<&HeaderValue>, ours: &[Encoding]) -> Optio
 /// Minimum size of messages that are compressed. Smaller messages hardly shrink.
 pub(crate) const MIN_COMPRESSED_BYTES: usize = 128;
 
-#[cfg(feature = "grpc-compression")]
+#[cfg(feature = "compression")]
 mod codecs {
     use std::io::{Error, Read, Result, Write};
 
@@ -195,7 +199,7 @@ mod codecs {
     }
 }
 
-#[cfg(not(feature = "grpc-compression"))]
+#[cfg(not(feature = "compression"))]
 mod codecs {
     use std::io::Result;
 
@@ -211,7 +215,7 @@ mod codecs {
 }
 
 #[cfg(test)]
-#[cfg(feature = "grpc-compression")]
+#[cfg(feature = "compression")]
 mod tests {
     use super::*;
     use crate::code::Code;
@@ -272,15 +276,10 @@ mod tests {
 
     #[test]
     fn what_the_other_side_accepts_is_chosen_by_our_preference() {
-        let header = HeaderValue::from_static("identity, gzip ,zstd");
-        assert_eq!(choose(Some(&header), Encoding::ALL), Some(Encoding::Zstd));
-        assert_eq!(
-            choose(Some(&header), &[Encoding::Gzip]),
-            Some(Encoding::Gzip)
-        );
-        assert_eq!(choose(None, Encoding::ALL), None);
-        let header = HeaderValue::from_static("identity");
-        assert_eq!(choose(Some(&header), Encoding::ALL), None);
-        assert_eq!(list(Encoding::ALL).unwrap(), "identity,zstd,gzip,deflate");
+        let header = b"identity, gzip ,zstd";
+        assert!(listed(header, Encoding::ALL).eq([Encoding::Zstd, Encoding::Gzip]));
+        assert!(listed(header, &[Encoding::Gzip]).eq([Encoding::Gzip]));
+        assert_eq!(listed(b"identity", Encoding::ALL).next(), None);
+        assert_eq!(names(Encoding::ALL), "identity,zstd,gzip,deflate");
     }
 }

@@ -1,0 +1,132 @@
+//! [`CallPolicy`]: selects the settings of a call by its method.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{attempts::Repeated, method::MethodPolicy};
+use crate::{
+    call::{Request, Response, Throttle},
+    dispatch::{Channel, Dispatch, Layer, LayerState, as_inner},
+    middleware::deadline::{Deadline, Deadlined},
+    status::Result,
+};
+
+/// Layer of a client that sets deadlines, retries and hedging for services and methods.
+///
+/// The most specific entry applies alone: that of the method, of its service, or of all. With the feature
+/// `json`, `CallPolicy::from_json` reads the service config of gRPC.
+///
+/// # Examples
+/// ```no_run
+/// # async fn run(tickets: &str) -> blixard_rpc::Result<()> {
+/// use std::time::Duration;
+/// use blixard_rpc::{Code, connect, middleware::{CallPolicy, MethodPolicy}};
+///
+/// let limited = MethodPolicy::new().timeout(Duration::from_secs(2));
+/// let policy = CallPolicy::new()
+///     .service("shop.v1.Stock", limited.clone().retry(3, [Code::Unavailable]))
+///     .method("shop.v1.Stock", "Count", limited.hedge(2, Duration::from_millis(20), []))
+///     .retry_budget(10, 0.1);
+/// let channel = connect(tickets).layer(policy).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq)]
+#[must_use]
+pub struct CallPolicy {
+    /// By `service/method`, `service` or the empty text.
+    pub(super) methods: BTreeMap<String, MethodPolicy>,
+    budget: Option<(u32, f64)>,
+    pub(super) unsupported: Vec<String>,
+}
+
+impl CallPolicy {
+    /// Creates a policy without entries.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the entry for methods that have no other.
+    pub fn all(self, policy: MethodPolicy) -> Self {
+        self.service("", policy)
+    }
+
+    /// Sets the entry of a service, whose name includes its package.
+    pub fn service(mut self, service: &str, policy: MethodPolicy) -> Self {
+        self.methods.insert(service.to_owned(), policy);
+        self
+    }
+
+    /// Sets the entry of a method. Its name is that of the schema: `GetStock` for `fn get_stock`.
+    pub fn method(self, service: &str, method: &str, policy: MethodPolicy) -> Self {
+        self.service(&format!("{service}/{method}"), policy)
+    }
+
+    /// Stops retries and hedging while many calls of the channel fail. By default, there is no budget.
+    ///
+    /// A failure with a listed code takes a token, and a success returns `token_ratio` tokens. Further attempts
+    /// need more than half of `max_tokens`.
+    pub const fn retry_budget(mut self, max_tokens: u32, token_ratio: f64) -> Self {
+        self.budget = Some((max_tokens, token_ratio));
+        self
+    }
+
+    /// Returns the paths of the fields of a service config that have no effect.
+    #[must_use]
+    pub fn unsupported(&self) -> &[String] {
+        &self.unsupported
+    }
+}
+
+impl Layer for CallPolicy {
+    type Dispatch<D: Dispatch> = Channel;
+
+    fn layer<D: Dispatch>(&self, inner: D) -> Channel {
+        self.layer_shared(inner, &LayerState::default())
+    }
+
+    fn layer_shared<D: Dispatch>(&self, inner: D, state: &LayerState) -> Channel {
+        let (inner, kept_bytes) = (Arc::new(Channel::new(inner)), Arc::default());
+        let throttle = self
+            .budget
+            .map(|(max, ratio)| state.get(|| Throttle::with(max, ratio)));
+        let apply = |policy: &MethodPolicy| {
+            let repeated = Repeated {
+                inner: Arc::clone(&inner),
+                policy: policy.clone(),
+                throttle: throttle.clone(),
+                kept_bytes: Arc::clone(&kept_bytes),
+            };
+            policy
+                .timeout
+                .map(Deadline::at_most)
+                .unwrap_or_default()
+                .layer(repeated)
+        };
+        Channel::new(ByMethod {
+            methods: self
+                .methods
+                .iter()
+                .map(|(name, it)| (name.clone(), apply(it)))
+                .collect(),
+            inner: apply(self.methods.get("").unwrap_or(&MethodPolicy::new())),
+        })
+    }
+}
+
+struct ByMethod {
+    methods: BTreeMap<String, Deadlined<Repeated>>,
+    /// Takes the calls of all other methods.
+    inner: Deadlined<Repeated>,
+}
+
+impl Dispatch for ByMethod {
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        let name = request.method.path().trim_start_matches('/');
+        let entry = self
+            .methods
+            .get(name)
+            .or_else(|| self.methods.get(name.split_once('/')?.0));
+        entry.unwrap_or(&self.inner).dispatch(request)
+    }
+
+    as_inner!();
+}

@@ -1,0 +1,11 @@
+//! Deadlines, retries and hedging that a client sets for each method, after
+//! [gRFC A6](https://github.com/grpc/proposal/blob/master/A6-client-retries.md).
+
+mod attempts;
+#[cfg(feature = "json")]
+mod json;
+mod layer;
+mod method;
+
+pub use layer::CallPolicy;
+pub use method::MethodPolicy;
