@@ -55,4 +55,4 @@ pub use schema::{
     SchemaError, ServiceInfo, TypeBody, TypeInfo, ValueType, VariantInfo, VariantPayload, file,
     file_set, print, text, texts,
 };
-pub(crate) use schema::{encode_file, partition};
+pub(crate) use schema::{Originals, partition};

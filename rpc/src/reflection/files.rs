@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use bytes::Bytes;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
-use crate::{method::ServiceDescriptor, proto::encode_file};
+use crate::{method::ServiceDescriptor, proto::Originals};
 
 /// File descriptors of the services of a router. The index is built once and does not change.
 #[derive(Debug, Default)]
@@ -36,14 +36,14 @@ impl Files {
             .enumerate()
             .map(|(at, file)| (file.name().to_owned(), at))
             .collect();
+        let originals = Originals::new(services.iter().filter_map(|it| it.file_descriptor_set));
         let mut this = Self::default();
         for (at, file) in set.file.iter().enumerate() {
-            let imports = file.dependency.iter().filter_map(|name| names.get(name));
+            let for_options = originals.option_imports(file.name());
+            let imports = file.dependency.iter().chain(&for_options);
+            let imports = imports.filter_map(|name| names.get(name));
             this.files.push(File {
-                encoded: encode_file(
-                    file,
-                    services.iter().filter_map(|it| it.file_descriptor_set),
-                ),
+                encoded: originals.encode(file),
                 imports: imports.copied().collect(),
             });
             let package = file.package();

@@ -28,9 +28,7 @@ pub fn decode_file(encoded: &[u8]) -> Result<FileDescriptorProto> {
     let malformed = |error| Status::invalid_argument(format!("malformed descriptor: {error}"));
     let mut file = FileDescriptorProto::decode(encoded).map_err(malformed)?;
     if file.syntax() != "editions" {
-        // Features of code generators. prost-reflect refuses the numbers of newer ones, such as Go's.
-        file.extension
-            .retain(|it| it.extendee() != ".google.protobuf.FeatureSet");
+        drop_generator_features(&mut file);
         file.syntax.take_if(|syntax| syntax.is_empty());
         return Ok(file);
     }
@@ -50,6 +48,7 @@ pub fn decode_file(encoded: &[u8]) -> Result<FileDescriptorProto> {
     for (message, lost) in file.message_type.iter_mut().zip(&lost.messages) {
         lower_message(&scope, message, lost, features);
     }
+    drop_generator_features(&mut file);
     file.syntax = None;
     Ok(file)
 }
@@ -62,6 +61,12 @@ pub(super) fn is_implicit(field: &FieldDescriptor) -> bool {
             .options()
             .transcode_to::<FieldOptions>()
             .is_ok_and(|it| it.features.presence == Some(IMPLICIT))
+}
+
+/// Removes the features of code generators. prost-reflect refuses newer numbers, such as Go's.
+fn drop_generator_features(file: &mut FileDescriptorProto) {
+    file.extension
+        .retain(|it| it.extendee() != ".google.protobuf.FeatureSet");
 }
 
 /// The decoder has limited the depth of the recursion.

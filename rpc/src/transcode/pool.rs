@@ -5,7 +5,7 @@ use prost_reflect::{DescriptorPool, MethodDescriptor};
 use super::editions::decode_file;
 use crate::{
     method::{ServiceDescriptor, file_descriptor_set},
-    proto::encode_file,
+    proto::Originals,
     status::{Result, Status},
 };
 
@@ -16,9 +16,9 @@ use crate::{
 pub fn descriptors(services: &[&ServiceDescriptor]) -> Result<DescriptorPool> {
     let mut files =
         file_descriptor_set(services).map_err(|error| Status::internal(error.to_string()))?;
-    for file in files.file.iter_mut().filter(|it| it.syntax() == "editions") {
-        let sets = services.iter().filter_map(|it| it.file_descriptor_set);
-        *file = decode_file(&encode_file(file, sets))
+    let originals = Originals::new(services.iter().filter_map(|it| it.file_descriptor_set));
+    for file in &mut files.file {
+        *file = decode_file(&originals.encode(file))
             .map_err(|status| Status::internal(status.message().to_owned()))?;
     }
     let mut pool = DescriptorPool::global();

@@ -9,7 +9,7 @@ use prost_types::{
     field_descriptor_proto::{Label, Type},
 };
 
-use super::error::SchemaError;
+use super::{encoded::Originals, error::SchemaError};
 
 /// A descriptor set and its messages.
 #[derive(Debug)]
@@ -17,6 +17,7 @@ pub(super) struct DescriptorSet {
     /// The service that names the set.
     service: &'static str,
     files: Vec<FileDescriptorProto>,
+    originals: Originals,
     messages: Vec<MessageEntry>,
 }
 
@@ -32,7 +33,8 @@ struct MessageEntry {
 
 impl DescriptorSet {
     /// Parses the descriptor set of a service.
-    pub(super) fn read(service: &'static str, set: &[u8]) -> Result<Self, SchemaError> {
+    pub(super) fn read(service: &'static str, set: &'static [u8]) -> Result<Self, SchemaError> {
+        let originals = Originals::new([set]);
         let set = FileDescriptorSet::decode(set).map_err(|error| {
             SchemaError::descriptor_set(service, format!("it is not an encoded set: {error}"))
         })?;
@@ -47,6 +49,7 @@ impl DescriptorSet {
         Ok(Self {
             service,
             files: set.file,
+            originals,
             messages,
         })
     }
@@ -145,7 +148,11 @@ impl DescriptorSet {
                 format!("it lacks {name}: create the set with its imports (`--include_imports`)"),
             ));
         };
-        for import in &file.dependency {
+        for import in file
+            .dependency
+            .iter()
+            .chain(&self.originals.option_imports(name))
+        {
             self.collect(import, seen, out)?;
         }
         out.push(file);
@@ -243,7 +250,7 @@ mod tests {
                 ),
             ],
         };
-        DescriptorSet::read("shop.v1.Shop", &set.encode_to_vec()).unwrap()
+        DescriptorSet::read("shop.v1.Shop", set.encode_to_vec().leak()).unwrap()
     }
 
     #[test]

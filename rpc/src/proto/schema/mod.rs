@@ -25,7 +25,7 @@ mod wellknown;
 
 pub use descriptor::{MethodInfo, ServiceInfo};
 pub use encoded::EncodedFiles;
-pub(crate) use encoded::encode_file;
+pub(crate) use encoded::Originals;
 pub use error::SchemaError;
 pub use print::print;
 pub(crate) use set::partition;

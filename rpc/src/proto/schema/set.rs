@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use prost::Message as _;
 use prost_types::{
     FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto,
 };
@@ -247,8 +248,19 @@ fn add(
         source_code_info: None,
         ..file.clone()
     };
-    match set.file.iter().find(|known| known.name() == file.name()) {
+    let size = |file: &FileDescriptorProto| without_comments(file).encoded_len();
+    match set
+        .file
+        .iter_mut()
+        .find(|known| known.name() == file.name())
+    {
         None => set.file.push(file.clone()),
+        // The later release is larger, and other files may extend its new messages and ranges.
+        Some(known)
+            if file.name() == "google/protobuf/descriptor.proto" && size(file) > size(known) =>
+        {
+            known.clone_from(file)
+        }
         Some(_) if file.name().starts_with("google/protobuf/") => {}
         Some(known) if without_comments(known) == without_comments(file) => {}
         Some(_) => {
