@@ -1,7 +1,7 @@
 //! [`Builder`]: reads a schema, and runs prost-build with the generator of traits.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     env, fmt,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
@@ -9,10 +9,20 @@ use std::{
 
 use prost::Message as _;
 use prost_build::{Config, Module, ServiceGenerator};
-use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
-use protox::prost_reflect::DescriptorPool;
+use prost_types::FileDescriptorSet;
 
-use crate::{error::Error, locations, names, output, sources::Sources, traits::Traits};
+use crate::{
+    editions,
+    error::Error,
+    existing::{Existing, conflict},
+    file::SchemaFile,
+    locations,
+    merge::merge,
+    names, output, redact,
+    schema::Schema,
+    sources::Sources,
+    traits::Traits,
+};
 
 /// Generates the code for `files` and their imports in a build script, with the default settings.
 ///
@@ -32,6 +42,7 @@ pub struct Builder {
     prost: Config,
     traits: Traits,
     out_dir: Option<PathBuf>,
+    keeps_existing: bool,
 }
 
 impl Builder {
@@ -43,13 +54,13 @@ impl Builder {
     /// Gives each method the argument `cx: &Context`, with the caller and the metadata. Clients
     /// outside of a handler pass `&Context::background()`.
     pub fn context(mut self, enable: bool) -> Self {
-        self.traits.has_context = enable;
+        self.traits.style.has_context = enable;
         self
     }
 
     /// Gives each method a default body that returns `UNIMPLEMENTED`, for partial servers.
     pub fn default_bodies(mut self, enable: bool) -> Self {
-        self.traits.has_bodies = enable;
+        self.traits.style.has_bodies = enable;
         self
     }
 
@@ -73,77 +84,118 @@ impl Builder {
         self
     }
 
+    /// Adds to the code that the folder already has. Serves `blixard import`, and is not part of
+    /// the stable API.
+    #[doc(hidden)]
+    pub fn keep_existing(mut self, enable: bool) -> Self {
+        self.keeps_existing = enable;
+        self
+    }
+
     /// Generates the code for `files`, which lie below the folders in `includes`, and for their
     /// imports. Tells cargo to run the build script again when one of them changes.
     ///
     /// # Errors
     /// Fails with the file, the line and the cause if the schema is invalid, and like
-    /// [`compile_set`](Self::compile_set).
+    /// [`compile_descriptors`](Self::compile_descriptors).
     pub fn compile(
         self,
         files: impl IntoIterator<Item: AsRef<Path>>,
         includes: impl IntoIterator<Item: AsRef<Path>>,
     ) -> Result<(), Error> {
         let sources = Sources(includes.into_iter().map(|it| it.as_ref().into()).collect());
-        let set = sources.parse(files)?;
-        for path in set.file.iter().filter_map(|it| sources.find(it.name())) {
+        let files = sources.parse(files)?;
+        for path in files.iter().filter_map(|it| sources.find(it.name())) {
             println!("cargo::rerun-if-changed={}", path.display());
         }
-        self.compile_set(set).map(drop)
+        self.write(files).map(drop)
     }
 
-    /// Generates the code for a descriptor set with all its imports, and returns the paths of the
-    /// files: `mod.rs`, and `PACKAGE.rs` and `PACKAGE.descriptors` for each package.
+    /// Generates the code for a decoded descriptor set. prost drops custom options, `debug_redact`
+    /// and editions when it decodes a set, so prefer [`compile_descriptors`](Self::compile_descriptors).
+    ///
+    /// # Errors
+    /// Fails like `compile_descriptors`, and if a file had an edition.
+    pub fn compile_set(self, set: FileDescriptorSet) -> Result<Vec<PathBuf>, Error> {
+        self.compile_descriptors(&set.encode_to_vec())
+    }
+
+    /// Generates the code for the output of `protoc --include_imports -o FILE`, and returns the paths
+    /// of the files: `mod.rs`, and `PACKAGE.rs` and `PACKAGE.descriptors` for each package.
     ///
     /// # Errors
     /// Fails before it changes a file if the set is invalid, if two declarations have the same name
     /// in Rust, or if the folder has a source file of the same name that was not generated. Also
     /// fails if a file cannot be written.
-    pub fn compile_set(mut self, set: FileDescriptorSet) -> Result<Vec<PathBuf>, Error> {
+    pub fn compile_descriptors(self, set: &[u8]) -> Result<Vec<PathBuf>, Error> {
+        self.write(SchemaFile::decode_set(set)?)
+    }
+
+    fn write(mut self, files: Vec<SchemaFile>) -> Result<Vec<PathBuf>, Error> {
         let folder = self
             .out_dir
+            .take()
             .or_else(|| env::var_os("OUT_DIR").map(PathBuf::from));
         let folder =
             folder.ok_or_else(|| Error("outside of a build script, set `out_dir`".to_owned()))?;
-        set.file.iter().try_for_each(check)?;
-        // The pool also completes the names of types, which prost relies on.
-        let pool = DescriptorPool::from_file_descriptor_set(set)
-            .map_err(|error| Error(format!("the schema is invalid: {error}")))?;
-        let schema: Vec<_> = pool.file_descriptor_protos().collect();
-        let mut files = BTreeMap::new();
-        for file in &schema {
-            self.traits.reserve_names(file);
-            if !file.service.is_empty() {
-                let name = output::descriptors_name(file.package());
-                files
-                    .entry(name)
-                    .or_insert_with(|| descriptors(&schema, &module(file)));
+        let mut schema = Schema::link(files)?;
+        let imported: BTreeSet<_> = schema.files.iter().map(SchemaFile::module).collect();
+        let mut existing = Existing::default();
+        if self.keeps_existing {
+            existing = Existing::read(&folder)?;
+            for service in schema.pool.services() {
+                existing
+                    .styles
+                    .remove(&(service.package_name().into(), service.name().into()));
             }
+            self.traits.kept_styles.clone_from(&existing.styles);
+            schema = Schema::link(merge(&existing.files, schema.files)?)
+                .map_err(|why| conflict(&format!("together with an earlier import, {why}")))?;
         }
-        let requests = schema
-            .iter()
-            .map(|file| (module(file), locations::completed(file)));
-        let generate = || {
-            names::check(&pool, &mut self.prost)?;
-            self.prost
-                .service_generator(Box::new(self.traits))
-                .generate(requests.collect())
-                .map_err(|error| Error(error.to_string()))
-        };
         // prost reports some mistakes with a panic, such as malformed map entries in a set.
-        let modules = catch_unwind(AssertUnwindSafe(generate)).map_err(|_| {
-            Error("prost cannot represent this schema in Rust; the reason is above".to_owned())
-        })??;
+        let generated =
+            catch_unwind(AssertUnwindSafe(|| self.generate(&schema))).map_err(|_| {
+                Error("prost cannot represent this schema in Rust; the reason is above".to_owned())
+            })??;
+        let mut files = BTreeMap::new();
+        let mut modules: BTreeSet<_> = existing.modules.iter().cloned().collect();
+        for (module, code) in generated {
+            if let Some(lost) = existing.lost_type(&module, &code) {
+                if imported.contains(&module) {
+                    return Err(conflict(&format!("{module} would lose the type {lost}")));
+                }
+                continue;
+            }
+            files.insert(output::source_name(&module), redact::apply(code)?.into());
+            files.insert(
+                output::descriptors_name(&module),
+                schema.descriptors(&module),
+            );
+            modules.insert(module);
+        }
         files.insert(
             "mod.rs".to_owned(),
-            output::module_tree(modules.keys()).into(),
-        );
-        files.extend(
-            modules
-                .into_iter()
-                .map(|(it, code)| (output::source_name(&it), code.into())),
+            output::module_tree(modules.iter()).into(),
         );
         output::write(&folder, &files)
+    }
+
+    fn generate(mut self, schema: &Schema) -> Result<HashMap<Module, String>, Error> {
+        names::check(&schema.pool, &mut self.prost)?;
+        redact::mark(&schema.pool, &mut self.prost);
+        let mut requests = Vec::new();
+        for (file, linked) in schema.files.iter().zip(schema.pool.files()) {
+            let mut proto = locations::completed(linked.file_descriptor_proto());
+            if file.has_edition() {
+                editions::lower(&linked, &mut proto, &mut self.prost);
+            }
+            self.traits.reserve_names(&proto);
+            requests.push((file.module(), proto));
+        }
+        self.prost
+            .service_generator(Box::new(self.traits))
+            .generate(requests)
+            .map_err(|error| Error(error.to_string()))
     }
 }
 
@@ -152,71 +204,5 @@ impl fmt::Debug for Builder {
         f.debug_struct("Builder")
             .field("out_dir", &self.out_dir)
             .finish_non_exhaustive()
-    }
-}
-
-fn module(file: &FileDescriptorProto) -> Module {
-    Module::from_protobuf_package_name(file.package())
-}
-
-/// Encodes the files of a package with their imports.
-fn descriptors(schema: &[&FileDescriptorProto], package: &Module) -> Vec<u8> {
-    let by_name: HashMap<_, _> = schema.iter().map(|file| (file.name(), file)).collect();
-    let mut open: Vec<_> = schema.iter().filter(|it| module(it) == *package).collect();
-    let mut needed = HashSet::new();
-    while let Some(file) = open.pop() {
-        if needed.insert(file.name()) {
-            open.extend(
-                file.dependency
-                    .iter()
-                    .filter_map(|it| by_name.get(&**it).copied()),
-            );
-        }
-    }
-    let files = schema.iter().filter(|it| needed.contains(it.name()));
-    FileDescriptorSet {
-        file: files.map(|it| (*it).clone()).collect(),
-    }
-    .encode_to_vec()
-}
-
-/// Checks the texts that become code. A server's reflection can send any text as a name.
-fn check(file: &FileDescriptorProto) -> Result<(), Error> {
-    let invalid = |why: String| Err(Error(format!("{:?}: {why}", file.name())));
-    if !matches!(file.syntax(), "" | "proto2" | "proto3") {
-        return invalid("prost supports only proto2 and proto3".to_owned());
-    }
-    let mut names: Vec<&str> = file.package().split_terminator('.').collect();
-    for service in &file.service {
-        names.push(service.name());
-        names.extend(service.method.iter().map(|it| it.name()));
-    }
-    type_names(&file.message_type, &file.enum_type, &mut names);
-    let is_name = |name: &str| {
-        name.starts_with(|it: char| !it.is_ascii_digit())
-            && name
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || it == b'_')
-    };
-    let wrong = names.into_iter().find(|it| !is_name(it));
-    wrong.map_or(Ok(()), |name| {
-        invalid(format!("{name:?} is not a name in protobuf"))
-    })
-}
-
-fn type_names<'a>(
-    messages: &'a [DescriptorProto],
-    enums: &'a [EnumDescriptorProto],
-    names: &mut Vec<&'a str>,
-) {
-    for declared in enums {
-        names.push(declared.name());
-        names.extend(declared.value.iter().map(|it| it.name()));
-    }
-    for message in messages {
-        names.push(message.name());
-        names.extend(message.field.iter().map(|it| it.name()));
-        names.extend(message.oneof_decl.iter().map(|it| it.name()));
-        type_names(&message.nested_type, &message.enum_type, names);
     }
 }

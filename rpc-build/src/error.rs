@@ -26,3 +26,9 @@ impl From<protox::Error> for Error {
         Self(format!("{error:?}"))
     }
 }
+
+impl From<prost::DecodeError> for Error {
+    fn from(error: prost::DecodeError) -> Self {
+        Self(format!("the descriptor set is malformed: {error}"))
+    }
+}

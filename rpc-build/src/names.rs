@@ -12,7 +12,7 @@ use protox::prost_reflect::{
     DescriptorPool, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
 };
 
-use crate::{error::Error, locations};
+use crate::{editions, error::Error, locations};
 
 /// Fails at the first declaration whose name in Rust is empty or in use.
 pub(crate) fn check(pool: &DescriptorPool, prost: &mut Config) -> Result<(), Error> {
@@ -206,7 +206,7 @@ fn accessor_prefixes(field: &FieldDescriptor) -> &'static [&'static str] {
             _ => &[],
         },
         Kind::Message(_) => &[],
-        _ if field.supports_presence() && !field.is_required() => &[""],
+        _ if editions::is_optional(field) => &[""],
         _ => &[],
     }
 }

@@ -15,8 +15,8 @@ pub(crate) fn source_name(module: &Module) -> String {
     module.to_file_name_or("_")
 }
 
-pub(crate) fn descriptors_name(package: &str) -> String {
-    let source = source_name(&Module::from_protobuf_package_name(package));
+pub(crate) fn descriptors_name(module: &Module) -> String {
+    let source = source_name(module);
     format!("{}descriptors", source.trim_end_matches("rs"))
 }
 
@@ -27,6 +27,16 @@ pub(crate) fn module_tree<'a>(modules: impl Iterator<Item = &'a Module>) -> Stri
     let mut source = format!("{MARK} by blixard-rpc-build.\n");
     declare(&modules, 0, &mut source);
     source
+}
+
+/// Returns the modules in a result of [`module_tree`].
+pub(crate) fn included(tree: &str) -> Vec<Module> {
+    // The only string literals are the names of the files.
+    let names = tree.split('"').filter_map(|it| it.strip_suffix(".rs"));
+    names
+        .filter(|_| tree.starts_with(MARK))
+        .map(|name| Module::from_parts(name.split('.').filter(|it| *it != "_")))
+        .collect()
 }
 
 fn declare(modules: &[&Module], depth: usize, source: &mut String) {

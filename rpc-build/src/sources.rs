@@ -6,13 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use prost_types::FileDescriptorSet;
 use protox::{
     Compiler,
     file::{File, FileResolver, GoogleFileResolver, IncludeFileResolver},
 };
 
-use crate::{error::Error, locations};
+use crate::{error::Error, file::SchemaFile, locations, text};
 
 /// The folders in which imports are found, in order.
 ///
@@ -22,22 +21,22 @@ use crate::{error::Error, locations};
 pub struct Sources(pub Vec<PathBuf>);
 
 impl Sources {
-    /// Returns `files` and their imports, with comments.
+    /// Returns `files` and their imports, with comments and options.
     ///
     /// # Errors
     /// The `Debug` form of the error contains the file, the line and the cause.
     pub fn parse(
         &self,
         files: impl IntoIterator<Item: AsRef<Path>>,
-    ) -> Result<FileDescriptorSet, protox::Error> {
+    ) -> Result<Vec<SchemaFile>, protox::Error> {
         let mut compiler = Compiler::with_file_resolver(self.clone());
         compiler.include_imports(true).include_source_info(true);
-        for file in files {
-            compiler
-                .open_file(self.name(file.as_ref())?)
-                .map_err(|error| self.explain(&error).map_or(error, failure))?;
-        }
-        Ok(compiler.file_descriptor_set())
+        let names = files.into_iter().map(|it| self.name(it.as_ref()));
+        let names = names.collect::<Result<Vec<_>, _>>()?;
+        compiler
+            .open_files(&names)
+            .map_err(|error| self.explain(&error, &names).map_or(error, failure))?;
+        SchemaFile::decode_set(&compiler.encode_file_descriptor_set()).map_err(protox::Error::new)
     }
 
     /// Returns the path of an import in the first folder that has it.
@@ -67,12 +66,27 @@ impl Sources {
     }
 
     /// Adds a missing line or remedy. protox exposes these kinds of errors only as text.
-    fn explain(&self, error: &protox::Error) -> Option<String> {
+    fn explain(&self, error: &protox::Error, names: &[PathBuf]) -> Option<String> {
         let text = error.to_string();
         if text.ends_with("found 'edition'") {
+            let folders = self.0.iter().map(|it| format!(" -I {it:?}"));
+            let arguments: String = folders
+                .chain(names.iter().map(|it| format!(" {it:?}")))
+                .collect();
             return Some(format!(
-                "{error:?}; compile files with editions with `protoc --include_imports -o FILE`, \
-                 and pass --descriptors FILE to `blixard import` or another command"
+                "{error:?}; files with editions need a descriptor set: run `protoc --include_imports \
+                 --include_source_info -o schema.binpb{arguments}`, and pass --descriptors \
+                 schema.binpb to `blixard`, or its bytes to `Builder::compile_descriptors`"
+            ));
+        }
+        if text == "invalid token" {
+            return Some(format!(
+                "{error:?}; the character may be invisible, such as a no-break space"
+            ));
+        }
+        if text == "expected 'to', ',' or ';', but found '['" {
+            return Some(format!(
+                "{error:?}; before options, write the range as `N to N`"
             ));
         }
         let mut cycle = text.strip_prefix("import cycle detected: ")?.rsplit(" -> ");
@@ -93,7 +107,6 @@ impl FileResolver for Sources {
     }
 }
 
-/// Reads UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
 fn read(name: &str, path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     fs::File::open(path)
@@ -102,26 +115,7 @@ fn read(name: &str, path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(format!("{name} has more than {} MiB", MAX_FILE_BYTES >> 20));
     }
-    // Invalid sequences become NUL, which also marks a binary file.
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit))
-            .map(|it| it.unwrap_or('\0'))
-            .collect()
-    };
-    let text: String = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => bytes
-            .utf8_chunks()
-            .flat_map(|it| [it.valid(), if it.invalid().is_empty() { "" } else { "\0" }])
-            .collect(),
-    };
-    match (1..).zip(text.lines()).find(|(_, it)| it.contains('\0')) {
-        Some((line, _)) => Err(format!(
-            "{name}:{line}: the file is binary, or not UTF-8; save it as UTF-8"
-        )),
-        None => Ok(text.trim_start_matches('\u{feff}').to_owned()),
-    }
+    text::source(name, &bytes)
 }
 
 fn failure(message: String) -> protox::Error {

@@ -10,8 +10,9 @@ use crate::output::descriptors_name;
 /// Service generator for prost-build.
 #[derive(Default)]
 pub(crate) struct Traits {
-    pub(crate) has_context: bool,
-    pub(crate) has_bodies: bool,
+    pub(crate) style: Style,
+    /// Styles of the services of earlier imports, by package and service.
+    pub(crate) kept_styles: HashMap<(String, String), Style>,
     pub(crate) others: Vec<Box<dyn ServiceGenerator>>,
     /// The [`folded`] names of the types in each module.
     names: HashMap<Module, HashSet<String>>,
@@ -57,8 +58,66 @@ impl Traits {
         *out += &format!("type {alias} = {path};\n");
         *path = alias;
     }
+}
 
-    fn method(&self, method: &Method, name: &str, out: &mut String) {
+impl ServiceGenerator for Traits {
+    fn generate(&mut self, service: Service, out: &mut String) {
+        let mut methods = service.methods.clone();
+        for method in &mut methods {
+            self.alias(&service.package, &mut method.input_type, out);
+            self.alias(&service.package, &mut method.output_type, out);
+        }
+        service.comments.append_with_indent(0, out);
+        *out += "#[::blixard_rpc::iroh_service(";
+        if !service.package.is_empty() {
+            *out += &format!("package = {:?}, ", service.package);
+        }
+        *out += &format!(
+            "name = {:?}, file_descriptor_set = {DESCRIPTORS})]\n",
+            service.proto_name
+        );
+        if service.options.deprecated() {
+            *out += "#[deprecated]\n";
+        }
+        *out += &format!("pub trait {} {{\n", self.trait_name(&service));
+        let key = (service.package.clone(), service.proto_name.clone());
+        let style = self.kept_styles.get(&key).unwrap_or(&self.style);
+        let mut used = HashSet::from(CLIENT_METHODS.map(str::to_owned));
+        for method in &methods {
+            let mut name = method.name.clone();
+            while !used.insert(name.clone()) {
+                name.push('_');
+            }
+            style.method(method, &name, out);
+        }
+        *out += "}\n";
+        for other in &mut self.others {
+            other.generate(service.clone(), out);
+        }
+    }
+
+    fn finalize(&mut self, out: &mut String) {
+        self.others.iter_mut().for_each(|other| other.finalize(out));
+    }
+
+    fn finalize_package(&mut self, package: &str, out: &mut String) {
+        let file = descriptors_name(&Module::from_protobuf_package_name(package));
+        *out += &format!("const {DESCRIPTORS}: &[u8] = include_bytes!({file:?});\n");
+        for other in &mut self.others {
+            other.finalize_package(package, out);
+        }
+    }
+}
+
+/// The form of the methods of a trait.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Style {
+    pub(crate) has_context: bool,
+    pub(crate) has_bodies: bool,
+}
+
+impl Style {
+    fn method(self, method: &Method, name: &str, out: &mut String) {
         // Full paths are needed, because schemas have messages with names such as `Result`.
         let carrier = |message: &str, streams: bool| match streams {
             true => format!("::blixard_rpc::Streaming<{message}>"),
@@ -94,53 +153,6 @@ impl Traits {
         } else {
             format!("{signature};\n")
         };
-    }
-}
-
-impl ServiceGenerator for Traits {
-    fn generate(&mut self, service: Service, out: &mut String) {
-        let mut methods = service.methods.clone();
-        for method in &mut methods {
-            self.alias(&service.package, &mut method.input_type, out);
-            self.alias(&service.package, &mut method.output_type, out);
-        }
-        service.comments.append_with_indent(0, out);
-        *out += "#[::blixard_rpc::iroh_service(";
-        if !service.package.is_empty() {
-            *out += &format!("package = {:?}, ", service.package);
-        }
-        *out += &format!(
-            "name = {:?}, file_descriptor_set = {DESCRIPTORS})]\n",
-            service.proto_name
-        );
-        if service.options.deprecated() {
-            *out += "#[deprecated]\n";
-        }
-        *out += &format!("pub trait {} {{\n", self.trait_name(&service));
-        let mut used = HashSet::from(CLIENT_METHODS.map(str::to_owned));
-        for method in &methods {
-            let mut name = method.name.clone();
-            while !used.insert(name.clone()) {
-                name.push('_');
-            }
-            self.method(method, &name, out);
-        }
-        *out += "}\n";
-        for other in &mut self.others {
-            other.generate(service.clone(), out);
-        }
-    }
-
-    fn finalize(&mut self, out: &mut String) {
-        self.others.iter_mut().for_each(|other| other.finalize(out));
-    }
-
-    fn finalize_package(&mut self, package: &str, out: &mut String) {
-        let file = descriptors_name(package);
-        *out += &format!("const {DESCRIPTORS}: &[u8] = include_bytes!({file:?});\n");
-        for other in &mut self.others {
-            other.finalize_package(package, out);
-        }
     }
 }
 

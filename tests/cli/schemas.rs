@@ -154,3 +154,70 @@ async fn each_declaration_gets_its_own_comment() {
         assert!(text.contains(&format!("// Number {n}.\nservice S{n} ")));
     }
 }
+
+#[tokio::test]
+async fn imports_keep_options_editions_and_earlier_imports() {
+    let user = User::with_server().await;
+    user.write(
+        "set",
+        include_bytes!("../../rpc-build/tests/import/proto/protoc.binpb"),
+    );
+    user.write(
+        "a.proto",
+        b"// caf\xe9\nmessage M { optional bool b = 1 [debug_redact = true]; } service A {}",
+    );
+    for source in ["--descriptors set", "--proto a.proto", "$TICKET"] {
+        user.ok(&format!("blixard import {source} --out pb")).await;
+    }
+    for (file, part) in [
+        ("options.descriptors", "/v1/{name}"),
+        ("sample.rs", "pub implicit: i32"),
+        ("_.rs", "REDACTED"),
+        ("_.rs", "café"),
+        ("mod.rs", "options.rs"),
+        ("mod.rs", "foreign.v1.rs"),
+    ] {
+        user.ok(&format!("grep -qF '{part}' pb/{file}")).await;
+    }
+    user.ok("blixard import $TICKET --out pb --replace").await;
+    assert!(!user.ok("cat pb/mod.rs").await.contains("options.rs"));
+}
+
+#[tokio::test]
+async fn arguments_without_effect_are_named() {
+    let user = User::with_server().await;
+    user.write("a.proto", "service Other {}");
+    user.ok("blixard describe --proto a.proto --save other")
+        .await;
+    user.write(
+        "a.proto",
+        "message M {} service A { rpc Get(M) returns (M) {} }",
+    );
+    user.ok("blixard describe --proto a.proto --save same")
+        .await;
+    for (rest, part) in [
+        ("$URL", "remove the target"),
+        ("b.proto", "remove the target"),
+        ("-H a:b", "remove --header"),
+        ("--congestion auto", "remove --congestion"),
+        ("-I a.proto", "needs a folder"),
+        ("--descriptors other", "two different files"),
+    ] {
+        let line = format!("blixard import --out pb --proto a.proto {rest}");
+        user.fails(&line, 2, part).await;
+    }
+    for (command, unused) in [
+        ("import --out pb --descriptors same", None),
+        ("list A", None),
+        ("describe A", None),
+        ("list $URL", Some("the target")),
+        ("describe M A", Some("the target")),
+        ("describe A --max-time 1", Some("--max-time")),
+    ] {
+        let (code, _, errors) = user
+            .run(&format!("blixard {command} --proto a.proto"))
+            .await;
+        let named = errors.trim_end().split("; remove ").nth(1);
+        assert_eq!((code, named), (0, unused), "{command}: {errors}");
+    }
+}

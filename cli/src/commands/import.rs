@@ -15,7 +15,7 @@ use crate::{
 
 /// Write Rust traits and messages for the services of a target or of .proto files
 ///
-/// The code needs the crates blixard-rpc, prost and prost-types. Generated files in the folder are replaced.
+/// The code needs the crates blixard-rpc, prost and prost-types. Earlier imports in the folder are kept or updated.
 #[derive(Args, Debug)]
 #[command(
     mut_args(target_or_files),
@@ -35,12 +35,21 @@ pub(crate) struct Import {
     /// Give each method a default body that returns UNIMPLEMENTED
     #[arg(long)]
     default_bodies: bool,
+    /// Discard the earlier imports in the folder
+    #[arg(long)]
+    replace: bool,
     #[command(flatten)]
     schema: SchemaArgs,
 }
 
 impl Import {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
+        let has_target = self.session.target.target.is_some();
+        if self.schema.has_files()
+            && let Some(unused) = self.schema.target.unused(has_target)
+        {
+            return Err(Error::usage(unused));
+        }
         Schema::inspect(&self.schema, &self.session, async |schema| {
             self.write(schema, output).await
         })
@@ -62,7 +71,7 @@ impl Import {
         }
         while let Some(file) = open.pop() {
             if needed.insert(file.name().to_owned()) {
-                open.extend(file.dependencies());
+                open.extend(schema.imports(&file));
             }
         }
         let files = schema.pool.file_descriptor_protos();
@@ -74,7 +83,8 @@ impl Import {
             .context(self.context)
             .default_bodies(self.default_bodies)
             .out_dir(&self.out)
-            .compile_set(FileDescriptorSet { file })
+            .keep_existing(!self.replace)
+            .compile_descriptors(&schema.encode(&FileDescriptorSet { file }))
             .map_err(|error| Error::failed(error.to_string()))?;
         let paths: Vec<_> = paths.iter().map(|it| it.display().to_string()).collect();
         output.result(&paths.clone().into(), paths)

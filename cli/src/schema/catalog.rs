@@ -10,9 +10,10 @@ use blixard_rpc::{
     Channel, Code, Layer as _, Status, middleware::Deadline, proto::EncodedFiles,
     reflection::ReflectionClient, transcode::decode_file,
 };
+use blixard_rpc_build::SchemaFile;
 use bytes::Bytes;
 use prost::Message as _;
-use prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
+use prost_reflect::{DescriptorPool, FileDescriptor, MethodDescriptor, ServiceDescriptor};
 use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
 use super::{declaration::Declaration, files::SchemaArgs};
@@ -28,7 +29,7 @@ pub(crate) struct Schema {
     /// Whether requests may have fields that the schema lacks.
     pub(crate) ignores_unknown: bool,
     pub(crate) sizes: SizeLimits,
-    /// The files as they were read, by name. The pool has lost their editions.
+    /// The files as they were read, by name. The pool has lost their editions and custom options.
     originals: BTreeMap<String, Bytes>,
     /// Full names, in order.
     services: Vec<String>,
@@ -43,7 +44,9 @@ impl Schema {
         command: impl AsyncFnOnce(Self) -> Result<()>,
     ) -> Result<()> {
         if args.has_files() {
-            return command(Self::of_files(args)?).await;
+            let schema = Self::of_files(args)?;
+            args.target.warn(session);
+            return command(schema).await;
         }
         session
             .run(async move |session| {
@@ -245,6 +248,18 @@ impl Schema {
                 "the server's schema of {symbol} is invalid: {why}; {USE_FILES}"
             ))
         })
+    }
+
+    /// Returns the files that a file imports, also with `import option`.
+    pub(crate) fn imports(&self, file: &FileDescriptor) -> Vec<FileDescriptor> {
+        let original = self.originals.get(file.name());
+        match original.and_then(|it| SchemaFile::decode(it).ok()) {
+            Some(file) => file
+                .imports()
+                .filter_map(|it| self.pool.get_file_by_name(it))
+                .collect(),
+            None => file.dependencies().collect(),
+        }
     }
 
     /// Encodes files of the pool as a descriptor set.

@@ -6,13 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_rpc::proto::EncodedFiles;
-use blixard_rpc_build::Sources;
+use blixard_rpc_build::{SchemaFile, Sources};
 use bytes::Bytes;
 use clap::Args;
-use prost::Message as _;
-use prost_types::FileDescriptorSet;
+use prost_types::FileDescriptorProto;
 
+use super::target::TargetUse;
 use crate::{
     error::{Error, Result},
     text,
@@ -40,16 +39,8 @@ pub(crate) struct SchemaArgs {
         help_heading = "Schema"
     )]
     descriptors: Vec<PathBuf>,
-}
-
-/// Makes the target of a command optional if files contain the schema.
-pub(crate) fn target_or_files(arg: clap::Arg) -> clap::Arg {
-    if arg.get_id() == "target" {
-        arg.required(false)
-            .required_unless_present_any(["proto", "descriptors"])
-    } else {
-        arg
-    }
+    #[command(flatten)]
+    pub(crate) target: TargetUse,
 }
 
 impl SchemaArgs {
@@ -63,25 +54,29 @@ impl SchemaArgs {
             let bytes = fs::File::open(path)
                 .and_then(text::read_bytes)
                 .map_err(|error| Error::file("read", path, error))?;
-            let set = FileDescriptorSet::decode(&*bytes)
-                .and_then(|_| EncodedFiles::decode(&*bytes))
-                .ok()
-                .filter(|set| !set.files.is_empty());
-            files.extend(
-                set.ok_or_else(|| {
-                    Error::file(
-                        "read",
-                        path,
-                        "it is not a descriptor set; pass .proto files with --proto",
-                    )
-                })?
-                .files,
-            );
+            let set = SchemaFile::decode_set(&bytes).unwrap_or_default();
+            if set.is_empty() {
+                let why = "it is not a descriptor set; pass .proto files with --proto";
+                return Err(Error::file("read", path, why));
+            }
+            for file in set {
+                if files.iter().any(|it| contradict(it.proto(), file.proto())) {
+                    let why = format!(
+                        "the schema has two different files named {:?}; compile them together, with different paths",
+                        file.proto().name()
+                    );
+                    return Err(Error::file("read", path, why));
+                }
+                files.push(file);
+            }
         }
-        Ok(files)
+        Ok(files
+            .into_iter()
+            .map(|it| it.into_encoded().into())
+            .collect())
     }
 
-    fn compile(&self) -> Result<Vec<Bytes>> {
+    fn compile(&self) -> Result<Vec<SchemaFile>> {
         let canonical = |path: &PathBuf| {
             path.canonicalize()
                 .map_err(|error| Error::file("read", path, error))
@@ -91,6 +86,10 @@ impl SchemaArgs {
             .iter()
             .map(canonical)
             .collect::<Result<Vec<_>>>()?;
+        if let Some(file) = roots.iter().find(|it| !it.is_dir()) {
+            let why = "-I needs a folder; pass files with --proto";
+            return Err(Error::file("read", file, why));
+        }
         let (mut files, mut names) = (Vec::new(), HashMap::new());
         for typed in &self.proto {
             let below_root = roots
@@ -125,14 +124,31 @@ impl SchemaArgs {
                     name.clone_from(names.entry(path).or_insert(free));
                 }
             };
-            for mut file in set.file {
-                file.name
-                    .iter_mut()
-                    .chain(&mut file.dependency)
-                    .for_each(&mut rename);
-                files.push(file.encode_to_vec().into());
+            for file in set {
+                let renamed = file.rename(&mut rename);
+                files.push(renamed.map_err(|error| Error::file("read", typed, error))?);
             }
         }
         Ok(files)
     }
+}
+
+/// Returns whether one file would hide the other. All copies of protobuf's own files are equivalent.
+fn contradict(a: &FileDescriptorProto, b: &FileDescriptorProto) -> bool {
+    let declarations = |file: &FileDescriptorProto| {
+        let mut file = FileDescriptorProto {
+            source_code_info: None,
+            ..file.clone()
+        };
+        // Compilers differ in the defaults that they write.
+        for method in file.service.iter_mut().flat_map(|it| &mut it.method) {
+            method.options.get_or_insert_default();
+            method.client_streaming.get_or_insert_default();
+            method.server_streaming.get_or_insert_default();
+        }
+        file
+    };
+    a.name == b.name
+        && !a.name().starts_with("google/protobuf/")
+        && declarations(a) != declarations(b)
 }

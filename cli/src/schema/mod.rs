@@ -6,12 +6,14 @@ mod convert;
 mod declaration;
 mod files;
 mod salvage;
+mod target;
 mod template;
 
 pub(crate) use self::{
     cache::SchemaCache,
     catalog::{Schema, is_reflection, method_name},
     declaration::Declaration,
-    files::{SchemaArgs, target_or_files},
+    files::SchemaArgs,
+    target::target_or_files,
     template::template,
 };

@@ -50,7 +50,7 @@ impl Project {
 fn invalid_schemas_name_the_place_and_overwrite_nothing() {
     let project = Project::new();
     project.write("cycle.proto", "\n\nimport 'a.proto';");
-    project.write("latin.proto", b"\n\n\n// caf\xe9\n");
+    project.write("binary.proto", b"\n\n\n// \0\xe9\n");
     project.write("wide.proto", b"\xff\xfe\n\0\0\xd8\n\0");
     project.write("new.proto", "edition = '2023';");
     for (rest, place, cause) in [
@@ -59,7 +59,7 @@ fn invalid_schemas_name_the_place_and_overwrite_nothing() {
         ("import 'b.proto';", "a.proto:2:", "b.proto"),
         ("import 'a.proto';", "a.proto:2:", "import cycle"),
         ("import 'cycle.proto';", "cycle.proto:3:", "import cycle"),
-        ("import 'latin.proto';", "latin.proto:4:", "UTF-8"),
+        ("import 'binary.proto';", "binary.proto:4:", "UTF-8"),
         ("import 'wide.proto';", "wide.proto:2:", "UTF-8"),
         ("import 'new.proto';", "new.proto:1:", "--descriptors"),
     ] {

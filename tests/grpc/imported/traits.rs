@@ -1,7 +1,10 @@
 //! The traits that `blixard-rpc-build` generates.
 
-use blixard_rpc::{Code, ConnectClient as _, Memory, Result, Router, connect, iroh_service};
-use blixard_rpc_build::Builder;
+use blixard_rpc::{
+    Channel, Code, ConnectClient as _, Memory, Result, Router, connect, iroh_service,
+    reflection::ReflectionClient,
+};
+use blixard_rpc_build::{Builder, SchemaFile};
 use blixard_tests::folder::Folder;
 
 use super::{
@@ -114,4 +117,23 @@ fn names_in_a_descriptor_set_cannot_become_code() {
         .compile_set(set)
         .unwrap_err();
     assert!(error.to_string().contains("is not a name"), "{error}");
+}
+
+#[iroh_service(package = "options", file_descriptor_set = PROTOC)]
+trait Shop {}
+
+impl Shop for Partial {}
+
+const PROTOC: &[u8] = include_bytes!("../../../rpc-build/tests/import/proto/protoc.binpb");
+
+#[tokio::test]
+async fn reflection_serves_custom_options() {
+    let router = Router::from(ShopServer::new(Partial)).add(BareServiceServer::new(Partial));
+    let mut client = ReflectionClient::new(Channel::new(router.reflection().unwrap()));
+    let served = client.encoded_files("bare_service").await.unwrap();
+    assert!(String::from_utf8_lossy(&served.concat()).contains("/v1/same"));
+    let served = client.encoded_files("options.Shop").await.unwrap();
+    let mut originals = SchemaFile::decode_set(PROTOC).unwrap().into_iter();
+    let original = originals.find(|it| it.proto().package() == "options");
+    assert!(served.contains(&original.unwrap().into_encoded().into()));
 }
