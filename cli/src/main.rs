@@ -1,5 +1,8 @@
 //! The program `blixard`.
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     blixard::run()
 }

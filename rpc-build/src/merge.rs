@@ -48,6 +48,14 @@ pub(crate) fn merge(
                 file.name()
             )));
         }
+        // Under another name, a file may be unrelated, and would change the messages of an earlier service.
+        let is_renamed = successor.rsplit('/').next() != file.name().rsplit('/').next();
+        if is_renamed && file.proto.service.is_empty() && !is_unchanged(file, &new) {
+            return Err(conflict(&format!(
+                "{successor:?} would replace the earlier {:?}, but has other types",
+                file.name()
+            )));
+        }
         successors.insert(file.name(), successor);
     }
 
@@ -66,6 +74,24 @@ pub(crate) fn merge(
     let kept = kept.iter().map(|it| it.rename(follow));
     kept.chain(new.iter().map(|it| it.rename(avoid_kept)))
         .collect()
+}
+
+/// Returns whether the new files declare all types of a file in the same way.
+fn is_unchanged(old: &SchemaFile, new: &[SchemaFile]) -> bool {
+    let files = || {
+        new.iter()
+            .map(|it| &it.proto)
+            .filter(|it| it.package == old.proto.package)
+    };
+    old.proto
+        .message_type
+        .iter()
+        .all(|message| files().any(|it| it.message_type.contains(message)))
+        && old
+            .proto
+            .enum_type
+            .iter()
+            .all(|values| files().any(|it| it.enum_type.contains(values)))
 }
 
 /// Returns other names for the new files whose names are in use, such as `shop.v1/service.proto`.

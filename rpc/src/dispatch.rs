@@ -81,6 +81,13 @@ pub trait Dispatch: Send + Sync + 'static {
         ChannelState::Unknown
     }
 
+    /// Returns whether the calls of this path never compute, and may begin on the task of their connection.
+    #[doc(hidden)]
+    fn is_inline(&self, path: &str) -> bool {
+        let _ = path;
+        false
+    }
+
     /// Returns the destination below this dispatch. Client middleware forwards this method.
     ///
     /// With the default, [`Channel::flush`] covers only the calls through that channel, and

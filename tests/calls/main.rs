@@ -11,6 +11,7 @@ mod injected;
 mod message;
 mod migration;
 mod misled;
+mod parallel;
 mod peers;
 mod setup;
 mod transports;

@@ -145,7 +145,7 @@ fn retries_follow_the_codes_the_pushback_and_the_timeout() {
 
 #[test]
 fn the_first_answer_of_hedged_attempts_wins() {
-    check(&hedging(), true, &[(5, Aborted, ""), (5, OK, "")], (OK, 10));
+    check(&hedging(), true, &[(9, OK, ""), (1, OK, "")], (OK, 3));
     let check = |script, expected| check(&hedging(), false, script, expected);
     check(&[(1, OK, "")], (OK, 1));
     check(&[(9, OK, ""), (1, OK, "")], (OK, 3));

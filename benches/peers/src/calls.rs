@@ -1,4 +1,4 @@
-//! `peers calls`, the main benchmark: each end is a process on a core of its own.
+//! `peers calls`, the main benchmark: each end is a process of its own.
 
 use std::{env, process::Command};
 
@@ -88,7 +88,7 @@ fn panel(work: &Work, candidates: &[Candidate<'_>], rounds: &[Vec<Sample>]) -> (
             value,
             written: format!("{value:.0$}", usize::from(value < 100.0)),
             colour: match candidate.label {
-                "iroh-inline" | "pajamax" => GREY,
+                "iroh-inline" | "bare-h2" | "pajamax" => GREY,
                 label if label.starts_with("served") => ORANGE,
                 _ => BLUE,
             },

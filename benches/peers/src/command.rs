@@ -17,7 +17,7 @@ use crate::{
 
 const USAGE: &str = "\
 peers calls [--only NAME] [--list] [--rounds N]
-    the main benchmark: `serve` and `connect` in two processes on two cores, gRPC servers under h2load, and the codecs
+    the main benchmark: `serve` and `connect` in two processes with two workers each, gRPC servers under h2load, and the codecs
 peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
           [--json FILE] [--more]
     runs the other workloads on all stacks, which take turns in each round, for at most 20 minutes unless --rounds is given. PART is a prefix of `WORK STACK` or
@@ -30,7 +30,7 @@ peers relay [--rounds N] [--time MS]
     measures the program `blixard`, which must be in the same folder: calls and a stream through `proxy` and `expose`, and `call`
 peers far [--only LINK] [--list] [--stacks STACK,..] [--seconds N] [--rounds N]
     measures one upload at 100 Mbit/s, and small calls beside it, on links with distance and loss
-peers fleet [--only reverse|group|agents] [--agents N]
+peers fleet [--only reverse|group|hedging|agents] [--agents N]
     measures reverse calls, a group that loses a member, and a hub with 1,000 and 10,000 agents
 peers growth
     measures how the costs of nested messages and of routers grow

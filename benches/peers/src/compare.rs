@@ -71,7 +71,9 @@ pub(crate) fn run(
         };
         let rate = column(Sample::rate, &format!("{}/s", work.unit));
         let cost = match work.kind {
-            Kind::Heartbeats => column(|it| it.p99_us.unwrap_or(f64::NAN), "us p99"),
+            Kind::Heartbeats | Kind::Offered(..) => {
+                column(|it| it.p99_us.unwrap_or(f64::NAN), "us p99")
+            }
             _ => column(Sample::cpu_rate, "per CPU second"),
         };
         println!("  {label:<width$} {rate} {cost}");
@@ -171,7 +173,7 @@ const fn turns(work: &Work) -> (Duration, usize) {
     match work.kind {
         // Each turn of h2load opens its connections again.
         Kind::H2load { .. } => (Duration::from_millis(600), 2),
-        Kind::Heartbeats => (Duration::from_secs(2), 1),
+        Kind::Heartbeats | Kind::Offered(..) => (Duration::from_secs(2), 1),
         _ => (Duration::from_millis(160), 6),
     }
 }

@@ -1,8 +1,9 @@
 //! Payloads for all stacks.
 
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Duration};
 
 use bytes::Bytes;
+use rustix::time::{ClockId, clock_gettime};
 
 /// Payload of a small call in each direction, and of an item in a stream, in bytes.
 pub(crate) const SMALL_BYTES: usize = 64;
@@ -33,4 +34,12 @@ pub(crate) fn requested(bytes: u64) -> Bytes {
 /// Returns an item of a stream.
 pub(crate) fn item() -> Bytes {
     payload(SMALL_BYTES)
+}
+
+/// Uses this much processor time, and returns its argument.
+pub(crate) fn compute(micros: u64) -> u64 {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let end = used() + Duration::from_micros(micros);
+    while used() < end {}
+    micros
 }

@@ -16,7 +16,7 @@ use crate::{
     stack::Stack,
     stacks::{
         IrohHeaders, IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory,
-        Pair, Served, Tarpc, Tls, Tonic,
+        Pair, Served, Tarpc, Tls, Tonic, bare_h2,
     },
     work::{self, Kind, Round, Work},
 };
@@ -131,6 +131,7 @@ pub(crate) const STACKS: &[Entry] = &[
     },
     raft::<false>("raft-iroh", "Raft transport over iroh"),
     raft::<true>("raft-grpc", "Raft transport over gRPC with TLS"),
+    rival("bare-h2", "bare h2, no gRPC", |_| apart::run(bare_h2())),
     rival("ntex-grpc", "ntex-grpc", |_| {
         apart::serve_rival("ntex-grpc")
     }),

@@ -48,6 +48,16 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
     /// Returns the same bytes.
     fn echo(&self, payload: Bytes) -> impl Future<Output = Outcome<Bytes>> + Send;
 
+    /// The same on the task of the connection, if the stack has that choice.
+    fn echo_inline(&self, payload: Bytes) -> impl Future<Output = Outcome<Bytes>> + Send {
+        self.echo(payload)
+    }
+
+    /// Calls a handler that computes for this number of microseconds, and returns the number.
+    fn compute(&self, _micros: u64) -> impl Future<Output = Outcome<u64>> + Send {
+        async { Err("the stack has no handlers that compute".into()) }
+    }
+
     /// Sends the nested message, and checks the response.
     fn start(&self) -> impl Future<Output = Outcome<()>> + Send {
         async { Err("the stack carries only bytes".into()) }

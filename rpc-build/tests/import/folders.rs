@@ -85,6 +85,18 @@ fn a_service_is_removed_only_on_request() {
 }
 
 #[test]
+fn another_file_does_not_change_an_earlier_type() {
+    let project = Project::new();
+    project
+        .import("a.proto", "message M { string id = 1; }")
+        .unwrap();
+    let error = project
+        .import("b.proto", "message M { int64 n = 1; }")
+        .unwrap_err();
+    assert!(error.contains("other types"), "{error}");
+}
+
+#[test]
 fn deleted_packages_stay_deleted_and_damage_is_reported() {
     let project = Project::new();
     project.import("a.proto", service("a", "A")).unwrap();

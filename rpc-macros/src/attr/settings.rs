@@ -27,6 +27,7 @@ pub(crate) struct MethodSettings {
     /// Name on the wire, and the key that sets the name.
     pub(crate) name: Option<(String, Ident)>,
     pub(crate) idempotent: bool,
+    pub(crate) inline: bool,
     /// Key that declares the method free of side effects.
     pub(crate) no_side_effects: Option<Ident>,
     /// Key that marks the method as one-way.
@@ -81,6 +82,8 @@ pub(crate) fn method_settings<'a>(
             out.idempotent = setting.flag(errors);
         } else if setting.is("no_side_effects") {
             out.no_side_effects = setting.flag(errors).then_some(setting.key);
+        } else if setting.is("inline") {
+            out.inline = setting.flag(errors);
         } else if setting.is("oneway") {
             out.oneway = setting.flag(errors).then_some(setting.key);
         } else if setting.is("deadline") {
@@ -179,6 +182,7 @@ const METHOD_KEYS: &[&str] = &[
     "deadline",
     "priority",
     "max_message",
+    "inline",
 ];
 
 const METHOD_EXAMPLE: &str = r#"idempotent, deadline = "5s""#;

@@ -75,7 +75,7 @@ impl Accounts {
     }
 
     /// Decides about a new call. `fits` takes the place, or only looks for it if the transport counts
-    /// a call from its first wait.
+    /// a call only once it has a task.
     #[inline]
     pub(crate) fn admit(
         &self,

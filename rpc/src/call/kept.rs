@@ -44,6 +44,14 @@ impl<'a> Kept<'a> {
         self.request.with_body(body)
     }
 
+    /// Returns the request of an attempt beside a running one. A stream must have ended for that.
+    pub(crate) fn another(&mut self) -> Option<Request> {
+        match &self.buffer {
+            Some(buffer) => Some(self.request.with_body(buffer.whole()?)),
+            None => Some(self.copy()),
+        }
+    }
+
     /// Stops keeping messages, because the call was answered.
     #[inline]
     pub(super) fn stop(&mut self) {

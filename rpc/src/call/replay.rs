@@ -82,6 +82,17 @@ impl ReplayBuffer {
         Some(Body::stream(Rewound { messages, rest }))
     }
 
+    /// Returns all messages, if the stream has ended and none was given up.
+    pub(super) fn whole(&self) -> Option<Body> {
+        let state = lock(&self.0);
+        matches!(state.phase, Phase::Complete).then(|| {
+            Body::stream(Rewound {
+                messages: state.kept.messages.clone(),
+                rest: Body::empty(),
+            })
+        })
+    }
+
     /// Stops keeping messages, because the call was answered. The reader takes over the stream.
     pub(super) fn release(self) {
         let mut state = lock(&self.0);

@@ -16,7 +16,7 @@ use std::{
 use super::{
     Request, Response, Wait,
     kept::Kept,
-    retry::{Pushback, is_in_time},
+    retry::{Pushback, Tried, is_in_time},
 };
 use crate::{
     platform::{sleep, sleep_until},
@@ -76,7 +76,9 @@ async fn wait_to_resend<P: Policy>(
 ) -> Result<()> {
     let head = &kept.request;
     let (method, deadline, unsent) = (head.method.clone(), head.deadline, head.unsent.clone());
-    let is_idempotent = P::IS_REPEATABLE || method.descriptor().is_some_and(|it| it.idempotent);
+    let is_idempotent = P::IS_REPEATABLE
+        || method.descriptor().is_some_and(|it| it.idempotent)
+            && head.extension::<Tried>().is_none();
     let waits = head.wait == Wait::Above;
     'resend: {
         let delay = match (policy.failed(&status).await, Pushback::of(&status)) {

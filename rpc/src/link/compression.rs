@@ -52,7 +52,11 @@ pub(super) async fn call(
     mut request: Request,
 ) -> Result<Response> {
     let compression = request.compression.take().unwrap_or_default();
-    let accepted = encoding::names(&compression.accepted);
+    let accepted = encoding::names(
+        compression
+            .chosen_encoding()
+            .map_or(&compression.accepted, |_| Encoding::ALL),
+    );
     if known.is_empty() || !add(&mut request.metadata, ACCEPTED, accepted, request.sizes) {
         return server.dispatch(request).await;
     }

@@ -1,9 +1,7 @@
 //! [`Channel::compress`]: enables compression for the calls of a client.
 
-use std::sync::Arc;
-
 use crate::{
-    call::{Compression, Encoding, Request, Response, Wish},
+    call::{Encoding, Request, Response},
     dispatch::{Channel, Dispatch, as_inner},
     status::Result,
 };
@@ -32,17 +30,10 @@ struct Compressed {
 
 impl Dispatch for Compressed {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
-        let compression = Compression::chosen(Some(self.encoding), Encoding::ALL.to_vec());
-        match request
+        request
             .compression
-            .as_ref()
-            .map_or(Wish::Never, |it| it.requests.wish())
-        {
-            Wish::Never => {}
-            // A caller that chooses for each message might exempt a later one.
-            wish => compression.requests.set_wish(wish == Wish::Compressed),
-        }
-        request.compression = Some(Arc::new(compression));
+            .get_or_insert_default()
+            .choose(self.encoding);
         self.inner.dispatch(request)
     }
 

@@ -4,11 +4,10 @@ use std::{
     fmt,
     future::poll_fn,
     pin::pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll},
 };
 
-use arc_swap::ArcSwap;
 use tokio::sync::Mutex;
 use tower::{BoxError, Service, load_shed::error::Overloaded, timeout::error::Elapsed};
 
@@ -16,6 +15,7 @@ use super::function::Next;
 use crate::{
     call::{Expiry, Request, Response, Side},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, as_inner},
+    platform::lock,
     status::{Result, Status},
 };
 
@@ -50,13 +50,14 @@ where
     fn layer_shared<D: Dispatch>(&self, inner: D, state: &LayerState) -> Channel {
         let inner = Arc::new(Channel::new(inner));
         let shared = state.get(|| {
-            let onward = Onward(Arc::new(ArcSwap::new(Arc::clone(&inner))));
+            let onward = Onward::default();
             Shared {
                 service: Mutex::new(self.0.layer(Next(Arc::new(Channel::new(onward.clone()))))),
                 onward,
             }
         });
-        shared.onward.0.store(Arc::clone(&inner));
+        lock(&shared.onward.0).retain(|it| it.strong_count() > 0);
+        lock(&shared.onward.0).push(Arc::downgrade(&inner));
         Channel::new(Towered { shared, inner })
     }
 }
@@ -66,19 +67,33 @@ struct Towered<S> {
     inner: Arc<Channel>,
 }
 
-/// Passes a call to the services behind the instance that it has entered. A request that the middleware
-/// has created goes to the newest instance.
-#[derive(Clone)]
-struct Onward(Arc<ArcSwap<Channel>>);
+/// Passes a call to the services behind the instance that it has entered.
+#[derive(Clone, Default)]
+struct Onward(Arc<std::sync::Mutex<Vec<Weak<Channel>>>>);
 
+/// Follows a request to another task, as in tower's `Buffer`.
 struct Entered(Arc<Channel>);
 
+tokio::task_local! {
+    /// Follows a task to another request, as in tower's `Retry`.
+    static ENTERED: Arc<Channel>;
+}
+
 impl Dispatch for Onward {
-    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        let inner = request
-            .extension::<Entered>()
-            .map_or_else(|| self.0.load_full(), |it| Arc::clone(&it.0));
-        inner.owned(request)
+    async fn dispatch(&self, request: Request) -> Result<Response> {
+        let entered = request.extension::<Entered>().map(|it| Arc::clone(&it.0));
+        let inner = entered
+            .or_else(|| ENTERED.try_with(Arc::clone).ok())
+            .or_else(|| {
+                let mut all = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade));
+                all.pop().filter(|_| all.is_empty())
+            });
+        let unknown = || {
+            Status::internal(
+                "a layer of tower that several routers share has created a request on another task: add the layer to each router separately",
+            )
+        };
+        inner.ok_or_else(unknown)?.dispatch(request).await
     }
 }
 
@@ -106,7 +121,11 @@ where
             .run(pin!(begin))
             .await
             .map_err(Status::with_not_accepted)?;
-        call.await.map_err(status).map_err(check)
+        ENTERED
+            .scope(Arc::clone(&self.inner), call)
+            .await
+            .map_err(status)
+            .map_err(check)
     }
 
     as_inner!();

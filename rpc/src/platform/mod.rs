@@ -21,6 +21,7 @@ mod random;
 )]
 pub(crate) mod simulated;
 mod sync;
+mod workers;
 
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 use browser as current;
@@ -50,6 +51,7 @@ pub(crate) use random::seed_thread;
 #[cfg(feature = "testing")]
 pub(crate) use simulated::{Handle, JoinSet, spawn};
 pub(crate) use sync::{lock, until};
+pub(crate) use workers::{has_workers, wake_last, wake_worker};
 
 /// Whether all packets go through the WebSockets of a browser.
 #[cfg(any(feature = "iroh", feature = "testing-browser"))]

@@ -45,8 +45,8 @@ struct State {
     services: Vec<&'static str>,
     files: Files,
     undescribed: Undescribed,
-    /// The path and the service of tonic's reflection.
-    of_tonic: Option<(&'static str, Channel)>,
+    /// The path and the service of tonic's reflection, for `v1` and `v1alpha`.
+    of_tonic: [Option<(&'static str, Channel)>; 2],
 }
 
 /// Services that cannot be described, with the reasons.
@@ -57,7 +57,7 @@ impl Answers {
         services: Vec<&'static str>,
         files: Files,
         undescribed: Undescribed,
-        of_tonic: Option<(&'static str, Channel)>,
+        of_tonic: [Option<(&'static str, Channel)>; 2],
     ) -> Self {
         Self(Arc::new(State {
             services,
@@ -115,8 +115,7 @@ impl State {
         question: ServerReflectionRequest,
         sent: &mut Sent,
     ) -> Result<ServerReflectionResponse> {
-        let Some((path, tonic)) = self
-            .of_tonic
+        let Some((path, tonic)) = self.of_tonic[usize::from(cx.path().contains("v1alpha"))]
             .as_ref()
             .filter(|_| question.encoded_len() <= MAX_QUESTION_BYTES)
         else {

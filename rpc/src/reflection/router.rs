@@ -57,18 +57,20 @@ impl Router {
     fn reflect(mut self) -> (Self, Undescribed) {
         let own = [V1Service::descriptor(), V1AlphaService::descriptor()];
         self = own.into_iter().fold(self, Self::without);
-        let of_tonic = own
-            .map(|it| Some((it.methods[0].path, self.withdraw(it.name)?)))
-            .into_iter()
-            .flatten()
-            .next();
+        let of_tonic = own.map(|it| Some((it.methods[0].path, self.withdraw(it.name)?)));
         let mut services: Vec<&ServiceDescriptor> = self.services().chain(own).collect();
         services.sort_unstable_by_key(|service| service.name);
         let (set, undescribed) = partition(&services, file_descriptor_set);
         let files = Files::new(&set, &services);
         let mut names: Vec<_> = self.names().chain(own.map(|it| it.name)).collect();
         names.sort_unstable();
-        let answers = Answers::new(names, files, undescribed.clone(), of_tonic);
+        let [v1, alpha] = of_tonic;
+        let answers = Answers::new(
+            names,
+            files,
+            undescribed.clone(),
+            [v1.clone().or_else(|| alpha.clone()), alpha.or(v1)],
+        );
         let router = self
             .add(V1Server::new(answers.clone()))
             .add(V1AlphaServer::new(answers));

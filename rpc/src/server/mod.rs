@@ -3,7 +3,9 @@
 mod checked;
 mod guard;
 mod lookup;
+mod requests;
 mod router;
+mod schedule;
 mod service;
 mod shape;
 mod start;
@@ -14,6 +16,9 @@ pub(crate) use checked::Checked;
 #[cfg(feature = "grpc-connect")]
 pub(crate) use router::DryRun;
 pub use router::Router;
+#[cfg(feature = "grpc")]
+pub(crate) use schedule::start;
+pub(crate) use schedule::{Order, Schedule};
 pub use service::{Server, Service};
 pub use shape::Call;
 pub(crate) use start::{HandlerFuture, Started, too_many_trailers};

@@ -12,6 +12,7 @@ use crate::size_limits::SizeLimits;
 use crate::{call::Hook, peers::Presence};
 use crate::{
     call::{Codec, Encoding, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
+    connection::ChannelState,
     dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, lowest},
     metadata::HEALTH_PROBE,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -64,7 +65,10 @@ impl Router {
         clippy::should_implement_trait,
         reason = "the method adds a service and is not an operator"
     )]
-    pub fn add<S: Service<T>, T: Send + Sync + 'static>(self, server: Server<S, T>) -> Self {
+    pub fn add<S: Service<T>, T: Send + Sync + 'static>(mut self, server: Server<S, T>) -> Self {
+        self.table()
+            .inline
+            .extend(S::INLINE.iter().map(|it| S::descriptor().methods[*it].path));
         self.add_channel(S::descriptor(), Channel::new(server))
     }
 
@@ -143,8 +147,9 @@ impl Router {
     /// router receive these calls too.
     #[must_use]
     pub fn fallback(mut self, dispatch: impl Dispatch) -> Self {
-        Arc::make_mut(self.services.by_path.get_or_insert_default()).fallback =
-            Some(Channel::new(Checked(dispatch)));
+        let by_path = Arc::make_mut(self.services.by_path.get_or_insert_default());
+        by_path.forwards = !matches!(dispatch.channel_state(), ChannelState::Unknown);
+        by_path.fallback = Some(Channel::new(Checked(dispatch)));
         self.rebuild()
     }
 
@@ -396,6 +401,19 @@ impl Dispatch for Router {
     }
 
     #[inline]
+    fn is_inline(&self, path: &str) -> bool {
+        let Services { table, by_path } = &self.services;
+        let is_forwarded = |it: &ByPath| {
+            let method = it.fallback.as_ref().and_then(|it| it.resolve(path));
+            method.map_or(it.forwards, |it| it.oneway)
+                && service_of(path).is_some_and(|name| {
+                    !it.named.contains_key(name) && !table.by_name.contains_key(name)
+                })
+        };
+        table.inline.contains(path) || by_path.as_deref().is_some_and(is_forwarded)
+    }
+
+    #[inline]
     fn size_limits(&self) -> SizeLimits {
         self.sizes
     }
@@ -427,6 +445,8 @@ struct ByPath {
     named: BTreeMap<&'static str, Channel>,
     withdrawn: BTreeMap<&'static str, Channel>,
     fallback: Option<Channel>,
+    /// Whether the fallback only forwards calls. They then keep their order, since any may be one-way.
+    forwards: bool,
 }
 
 #[derive(Clone, Default)]
@@ -434,6 +454,8 @@ struct Table {
     by_name: BTreeMap<&'static str, Entry>,
     /// By the address of the descriptor. A call that refers to its method by descriptor is routed without comparing names.
     by_address: BTreeMap<usize, Entry>,
+    /// Paths of the methods with `#[rpc(inline)]`.
+    inline: std::collections::BTreeSet<&'static str>,
 }
 
 #[derive(Clone)]

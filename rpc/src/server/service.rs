@@ -26,6 +26,10 @@ pub trait Service<T>: Send + Sync + 'static {
     #[doc(hidden)]
     const WITHOUT_CONTEXT: &'static [usize] = &[];
 
+    /// Indexes of the methods with `#[rpc(inline)]`.
+    #[doc(hidden)]
+    const INLINE: &'static [usize] = &[];
+
     /// Calls the method of `target` that `call` addresses.
     ///
     /// # Errors

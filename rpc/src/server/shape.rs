@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::subscription::Subscription;
+use super::{requests::Requests, subscription::Subscription};
 use crate::{
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
@@ -23,7 +23,10 @@ use crate::{
     proto::Unfolded,
     status::{Result, Status},
 };
-use crate::{platform::Instant, size_limits::SizeLimits};
+use crate::{
+    platform::{Instant, has_workers, wake_worker},
+    size_limits::SizeLimits,
+};
 
 /// An incoming call to a method of the service. `A` is the type of its result, which is always [`Response`].
 #[derive(Debug)]
@@ -228,6 +231,11 @@ impl Call {
             extra?;
             return Err(wrong_number(path, "more than one message"));
         }
+        // Small one-way calls keep their order only while they do not wait.
+        if is_stream && (!self.method.oneway || message.len() > crate::wire::limits::MAX_HEAD_BYTES)
+        {
+            wake_worker().await;
+        }
         self.decode(message)
     }
 
@@ -246,7 +254,7 @@ impl Call {
 
     fn read_stream<Q: Send + 'static, E: CallError>(&mut self) -> Streaming<Q, E> {
         Streaming::from_body(
-            mem::replace(&mut self.body, Body::empty()),
+            Requests::wrap(mem::replace(&mut self.body, Body::empty())),
             self.codec,
             self.method.limit_within(self.context.1),
             self.method.path,
@@ -296,6 +304,7 @@ impl Call {
             // The deadline may have passed while the handler ran. The stream then begins with that error.
             expiry: self.expiry(),
             context: mem::take(&mut self.context),
+            wakes_worker: has_workers(),
             trailers: Metadata::new(),
             _unfolded: mem::take(&mut self.unfolded),
         });
@@ -318,6 +327,8 @@ struct Responses<R: 'static, E> {
     stream: Encoded<R, E>,
     method: &'static MethodDescriptor,
     expiry: Result<Expiry>,
+    /// Sending the head has woken the connection, which must not wait for the first item.
+    wakes_worker: bool,
     subscription: Option<Subscription>,
     context: HandlerContext,
     /// Taken from the context when the stream has ended successfully.
@@ -358,6 +369,10 @@ impl<R: Send + 'static, E: CallError> Responses<R, E> {
             &mut TaskContext<'_>,
         ) -> Poll<Option<Result<T>>>,
     ) -> Poll<Option<Result<T>>> {
+        if mem::take(&mut self.wakes_worker) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let poll = |cx: &mut TaskContext<'_>| match &mut self.subscription {
             Some(subscription) => {
                 subscription.poll(cx, |cx| poll(&mut self.stream, self.method.path, cx))

@@ -17,7 +17,14 @@ use crate::Outcome;
 pub(crate) fn run(args: &[String]) -> Outcome<()> {
     let options = Options::parse(
         args,
-        &["reverse", "inspect", "group", "agents-raw", "agents-ours"],
+        &[
+            "reverse",
+            "inspect",
+            "group",
+            "hedging",
+            "agents-raw",
+            "agents-ours",
+        ],
         &["--agents N"],
     )?;
     if options.wants("reverse") {
@@ -29,8 +36,12 @@ pub(crate) fn run(args: &[String]) -> Outcome<()> {
     if options.wants("group") {
         group()?;
     }
+    if options.wants("hedging") {
+        hedging()?;
+    }
 
     // Each agent has its own sockets.
+
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files)?;
@@ -94,6 +105,30 @@ fn group() -> Outcome<()> {
         };
         println!(
             "{end} one of three, method `{method}`: {answered} answered, {failed} failed, slowest {slowest:.2} s"
+        );
+    }
+    Ok(())
+}
+
+/// One of three members pauses for 200 ms in 5 % of its calls.
+fn hedging() -> Outcome<()> {
+    let members = (1..=3).map(|key| Role::start(&format!("hub ours {key} 127.0.0.1:0")));
+    let (mut members, tickets): (Vec<_>, Vec<_>) = members.collect::<Outcome<_>>()?;
+    let (mut client, _) = Role::start(&format!("hedger {}", tickets.join(",")))?;
+    members[0].ask("slow")?;
+    let mut handled = || {
+        members
+            .iter_mut()
+            .map(|it| Ok(it.ask("count")?[0]))
+            .sum::<Outcome<f64>>()
+    };
+    for kind in ["plain", "hedged"].repeat(3) {
+        // Counting is a call too.
+        let before = handled()? + 3.0;
+        let p99 = client.ask(&format!("{kind} 1500"))?[0] * 1e3;
+        println!(
+            "{kind}: p99 {p99:.1} ms; {} handlers ran for 1500 calls",
+            handled()? - before
         );
     }
     Ok(())

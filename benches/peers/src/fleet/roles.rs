@@ -3,13 +3,16 @@
 use std::{
     collections::HashMap,
     io::stdin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
 use blixard_rpc::{
-    Channel, Result, Status, connect, iroh_service,
-    middleware::Allow,
+    Channel, Layer as _, Result, Status, connect, iroh_service,
+    middleware::{Allow, CallPolicy, MethodPolicy},
     serve,
     transport::iroh::{
         ALPN, AcceptConfig, IrohPeer, IrohServer, SecretKey, presets, transport_config,
@@ -35,11 +38,23 @@ trait Echo {
         Ok(data)
     }
 
+    /// Returns the number of these calls, of which a slow member delays every twentieth.
+    async fn uneven(&self) -> Result<u32> {
+        static CALLS: AtomicU32 = AtomicU32::new(1);
+        let calls = CALLS.fetch_add(1, Relaxed);
+        if IS_SLOW.load(Relaxed) && calls.is_multiple_of(20) {
+            sleep(Duration::from_millis(200)).await;
+        }
+        Ok(calls)
+    }
+
     #[rpc(idempotent)]
     async fn repeatable(&self, data: Bytes) -> Result<Bytes> {
         Ok(data)
     }
 }
+
+static IS_SLOW: AtomicBool = AtomicBool::new(false);
 
 struct Same;
 
@@ -62,6 +77,7 @@ pub(crate) fn play(args: &[&str]) -> Outcome<()> {
                 agents(stack == "raw", ticket.parse()?, count.parse()?).await
             }
             ["client", target] => load_on_demand(connect(target).await?).await,
+            ["hedger", targets] => hedge_on_demand(connect(targets).await?).await,
             ["witness", ticket] => {
                 witness(connect(ticket).offer(EchoServer::new(Same)).await?).await
             }
@@ -107,6 +123,8 @@ async fn hub(key: u8, address: &str, is_inspected: bool) -> Outcome<()> {
         match &*command {
             "await" => until(|| peers.len() >= number).await,
             "all" => drop(peers.call_all(|to| echo(to, false)).quorum(number).await?),
+            "slow" => IS_SLOW.store(true, Relaxed),
+            "count" => answer = Same.uneven().await?.to_string(),
             "once" => {
                 answer = load(peers.channel(peers.sessions()[0].peer()), false, number).await?
             }
@@ -260,6 +278,28 @@ async fn load(channel: Channel, is_idempotent: bool, millis: usize) -> Outcome<S
     let [answered, failed] = [0, 1].map(|at| callers.iter().map(|it| it.0[at]).sum::<u64>());
     let slowest = callers.iter().map(|it| it.1).max().unwrap_or_default();
     Ok(format!("{answered} {failed} {}", slowest.as_secs_f64()))
+}
+
+/// Makes a number of calls one after another, with or without hedging, and reports their p99.
+async fn hedge_on_demand(plain: Channel) -> Outcome<()> {
+    let hedged = CallPolicy::new()
+        .all(MethodPolicy::new().hedge(2, Duration::from_millis(20), []))
+        .layer(plain.clone());
+    let mut answer = String::new();
+    loop {
+        let (kind, count) = reply(answer).await?;
+        let (client, mut times) = (
+            EchoClient::new(if kind == "hedged" { &hedged } else { &plain }.clone()),
+            Vec::new(),
+        );
+        for _ in 0..count {
+            let began = Instant::now();
+            client.uneven().await?;
+            times.push(began.elapsed());
+        }
+        times.sort();
+        answer = times[count * 99 / 100].as_secs_f64().to_string();
+    }
 }
 
 async fn until(holds: impl Fn() -> bool) {

@@ -1,5 +1,6 @@
 //! RPC stacks, one file each. Each follows the documentation of its stack.
 
+mod bare_h2;
 mod checks;
 mod iroh_headers;
 mod iroh_inline;
@@ -17,6 +18,7 @@ mod tarpc;
 mod tls;
 mod tonic;
 
+pub(crate) use bare_h2::bare_h2;
 pub(crate) use iroh_headers::IrohHeaders;
 pub(crate) use iroh_inline::IrohInline;
 pub(crate) use iroh_streams::IrohStreams;

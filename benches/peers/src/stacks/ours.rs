@@ -38,7 +38,21 @@ pub(crate) trait Bench {
     async fn pour(&self, chunks: Streaming<Bytes>) -> Result<Streaming<u64>>;
     /// Waits for the scheduler, and returns the running machine.
     async fn start(&self, cx: &Context, machine: Machine) -> Result<Machine>;
+
+    /// Returns the same bytes from the task of the connection.
+    #[rpc(inline)]
+    async fn echo_inline(&self, payload: Bytes) -> Result<Bytes> {
+        Ok(payload)
+    }
+
+    /// Computes for this number of microseconds.
+    async fn compute(&self, micros: u64) -> Result<u64> {
+        Ok(data::compute(micros))
+    }
 }
+
+static HAS_ONE_WORKER: LazyLock<bool> =
+    LazyLock::new(|| tokio::runtime::Handle::current().metrics().num_workers() == 1);
 
 /// Implementation of the service.
 pub(crate) struct Answers;
@@ -46,9 +60,11 @@ pub(crate) struct Answers;
 impl Bench for Answers {
     async fn start(&self, cx: &Context, mut machine: Machine) -> Result<Machine> {
         machine.running = cx.metadata().get(DRY_RUN).is_none();
-        // The server polls a handler once before it spawns a task, and that poll needs no wake-up.
+        // With one worker, the server polls a handler before it spawns a task, and that poll needs no wake-up.
         // Only the second wait costs as much as the wait in the other stacks.
-        tokio::task::yield_now().await;
+        if *HAS_ONE_WORKER {
+            tokio::task::yield_now().await;
+        }
         tokio::task::yield_now().await;
         Ok(machine)
     }
@@ -99,6 +115,14 @@ pub(crate) fn router() -> Router {
 }
 
 impl Client for BenchClient {
+    async fn echo_inline(&self, payload: Bytes) -> Outcome<Bytes> {
+        Ok(Bench::echo_inline(self, payload).await?)
+    }
+
+    async fn compute(&self, micros: u64) -> Outcome<u64> {
+        Ok(Bench::compute(self, micros).await?)
+    }
+
     async fn start(&self) -> Outcome<()> {
         static BACKGROUND: LazyLock<Context> = LazyLock::new(Context::background);
         OURS.check(&Bench::start(self, &BACKGROUND, OURS.request.clone()).await?)

@@ -138,6 +138,12 @@ impl pb::bench_server::Bench for Answers {
         started.map(Response::new).ok_or_else(denied)
     }
 
+    async fn compute(&self, request: Request<Count>) -> Result<Response<Count>, Status> {
+        Ok(Response::new(Count {
+            count: data::compute(request.get_ref().count),
+        }))
+    }
+
     async fn upload(&self, request: Request<Payload>) -> Result<Response<Count>, Status> {
         let count = request.into_inner().data.len() as u64;
         Ok(Response::new(Count { count }))
@@ -230,6 +236,16 @@ impl Client for TonicClient {
     async fn upload(&self, data: Bytes) -> Outcome<u64> {
         let answer = self.0.clone().upload(Payload { data }).await?;
         Ok(answer.into_inner().count)
+    }
+
+    async fn compute(&self, count: u64) -> Outcome<u64> {
+        Ok(self
+            .0
+            .clone()
+            .compute(Count { count })
+            .await?
+            .get_ref()
+            .count)
     }
 
     async fn download(&self, count: u64) -> Outcome<Bytes> {

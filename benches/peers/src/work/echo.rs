@@ -21,15 +21,24 @@ pub(crate) enum Payload {
     Bytes(usize),
     /// The message of [`crate::machine`], whose handler waits once.
     Nested,
+    /// A small echo on the task of the connection.
+    Inline,
+    /// A handler that computes for this number of microseconds.
+    Compute(u64),
 }
 
 impl Payload {
     /// Makes a call, and checks its response.
     pub(super) async fn call(self, client: Arc<impl Client>) -> Outcome<()> {
-        let Self::Bytes(bytes) = self else {
-            return client.start().await;
+        let is_right = match self {
+            Self::Nested => return client.start().await,
+            Self::Bytes(bytes) => client.echo(data::payload(bytes)).await? == data::all()[..bytes],
+            Self::Inline => {
+                client.echo_inline(data::item()).await? == data::all()[..data::SMALL_BYTES]
+            }
+            Self::Compute(micros) => client.compute(micros).await? == micros,
         };
-        if client.echo(data::payload(bytes)).await? != data::all()[..bytes] {
+        if !is_right {
             return Err("the response has other bytes".into());
         }
         Ok(())

@@ -5,6 +5,7 @@ mod echo;
 mod h2load;
 mod idle;
 mod mixed;
+mod offered;
 mod set_up;
 mod streams;
 
@@ -71,6 +72,8 @@ pub(crate) enum Kind {
     Idle,
     /// Small calls at a fixed rate, with optional concurrent transfers.
     Mixed(Beside),
+    /// Measured calls at a fixed rate, and other calls on the same connection.
+    Offered(offered::Rate, Option<offered::Rate>),
 }
 
 /// Concurrent transfers on the connection of the small calls.
@@ -113,12 +116,20 @@ pub(crate) const WORKS: &[Work] = &[
     main(TYPED, echo("nested-64", "nested message, 64 in flight", NESTED, 1, 64)),
     main(TYPED, echo("nested-1", "nested message, 1 in flight", NESTED, 1, 1)),
     main(WITH_RAW, echo("echo-64", "64-byte echo, 64 in flight", SMALL, 1, 64)),
-    main(&["served-iroh", "ours-iroh", "iroh-inline"], echo("echo-1024", "64-byte echo, 1,024 in flight", SMALL, 1, 1024)),
+    Work { layers: true, ..apart(1, main(AUTHENTICATED, echo("one-core", "nested message, layers, 64 in flight, one worker", NESTED, 1, 64))) },
+    apart(1, main(INLINE, echo("echo-1024", "inline echo, 1,024 in flight, one worker", Payload::Inline, 1, 1024))),
+    main(INLINE, echo("inline-64", "inline echo, 64 in flight", Payload::Inline, 1, 64)),
+    main(BUSY, echo("compute-20us", "handlers of 20 us, 64 in flight", Payload::Compute(20), 1, 64)),
+    main(BUSY, echo("compute-200us", "handlers of 200 us, 64 in flight", Payload::Compute(200), 1, 64)),
+    main(BUSY, echo("compute-5ms", "handlers of 5 ms, 8 in flight", Payload::Compute(5000), 1, 8)),
+    main(BUSY, work("offered-20us", "5,000 handlers of 20 us a second", "calls", Kind::Offered((Payload::Compute(20), 5000), None))),
+    main(BUSY, work("mix-200us", "echoes beside 2,000 handlers of 200 us a second", "calls", Kind::Offered((SMALL, 1000), Some((Payload::Compute(200), 2000))))),
+    main(BUSY, work("mix-5ms", "echoes beside 100 handlers of 5 ms a second", "calls", Kind::Offered((SMALL, 1000), Some((Payload::Compute(5000), 100))))),
     main(AUTHENTICATED, work("large", "1 MiB upload, 8 in flight", "MiB", Kind::Upload { callers: 8 })),
     h2load("h2load-1x64", "h2load, echo, 1 x 64 in flight", SMALL, 1, 64),
     h2load("h2load-50x20", "h2load, echo, 50 x 20 in flight", SMALL, 50, 20),
     h2load("h2load-50x1", "h2load, echo, 50 x 1 in flight", SMALL, 50, 1),
-    h2load("h2load-nested", "h2load, nested, 50 x 20 in flight", NESTED, 50, 20),
+    h2load("h2load-nested", "h2load, nested, 50 x 20 in flight, one worker", NESTED, 50, 20),
     main(&["raft-iroh", "raft-grpc"], work("heartbeats", "Raft heartbeats beside a snapshot", "MiB", Kind::Heartbeats)),
     echo("unary-1", "64-byte echo, 1 in flight", SMALL, 1, 1),
     echo("unary-4", "64-byte echo, 4 in flight", SMALL, 1, 4),
@@ -175,6 +186,8 @@ const WITH_RAW: &[&str] = &[
     "ours-iroh",
     "iroh-inline",
 ];
+const INLINE: &[&str] = &["served-iroh", "ours-iroh", "iroh-inline"];
+const BUSY: &[&str] = &["served-iroh", "served-grpc-tls", "tonic-tls"];
 const TYPED: &[&str] = WITH_RAW.split_at(9).0;
 const AUTHENTICATED: &[&str] = WITH_RAW.split_at(5).0;
 
@@ -230,17 +243,25 @@ const fn h2load(
         connections,
         callers,
     };
-    main(
-        &["served-grpc", "tonic", "ntex-grpc", "grpc-cpp", "pajamax"],
-        work(name, about, "calls", kind),
-    )
+    let work = work(name, about, "calls", kind);
+    match payload {
+        // The other programs have one worker.
+        Payload::Nested => apart(
+            1,
+            main(
+                &["served-grpc", "tonic", "ntex-grpc", "grpc-cpp", "pajamax"],
+                work,
+            ),
+        ),
+        _ => main(&["served-grpc", "tonic", "bare-h2"], work),
+    }
 }
 
 /// Returns a workload of the main benchmark.
 const fn main(stacks: &'static [&'static str], work: Work) -> Work {
     Work {
         stacks,
-        ..apart(1, work)
+        ..apart(2, work)
     }
 }
 
@@ -284,6 +305,7 @@ pub(crate) async fn prepare<S: Stack>(stack: S, kind: Kind) -> Outcome<Round> {
         Kind::Download { callers } => bulk::prepare(stack, bulk::Way::Down, callers).await,
         Kind::Items | Kind::Collect | Kind::PingPong => streams::prepare(stack, kind).await,
         Kind::Heartbeats => Err("the stack is not a Raft transport".into()),
+        Kind::Offered(measured, beside) => offered::prepare(stack, measured, beside).await,
         Kind::SetUp => Ok(set_up::prepare(stack)),
         Kind::Idle => Ok(idle::prepare(stack)),
         Kind::Mixed(beside) => mixed::prepare(stack, beside).await,

@@ -22,16 +22,22 @@ pub(super) fn server(service: &Service) -> TokenStream {
         count @ ..=MAX_ARMS => dispatch(service, 0..count),
         _ => (None, dispatch_in_parts(service, &ident)),
     };
-    let methods = service.methods.iter().enumerate();
-    let without_context = methods.filter(|(_, it)| it.context.is_none());
-    let without_context = without_context.map(|(position, method)| {
+    let index = |(position, method): (usize, &Method)| {
         let (cfgs, index) = (&method.cfgs, common::index(service, position));
         if cfgs.is_empty() {
             return index;
         }
         // The index may be a sum, and an attribute would apply to its first operand only.
         quote!(#(#cfgs)* { #index })
-    });
+    };
+    let methods = || service.methods.iter().enumerate();
+    let without_context = methods().filter(|(_, it)| it.context.is_none()).map(index);
+    let inline: Vec<_> = methods()
+        .filter(|(_, it)| it.settings.inline)
+        .map(index)
+        .collect();
+    let inline = (!inline.is_empty())
+        .then(|| quote!(const INLINE: &'static [::core::primitive::usize] = &[#(#inline),*];));
     // Calls go through a plain reference, because methods of `Arc`, such as `clone`, would take precedence over methods of the trait.
     let (parameter, target) = if service.methods.is_empty() {
         (quote!(_), None)
@@ -42,6 +48,7 @@ pub(super) fn server(service: &Service) -> TokenStream {
         impl<__T: #ident> __rpc::Service<__T> for #marker {
             const NAME: &'static __rpc::str = #full_name;
             const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[#(#without_context),*];
+            #inline
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 &__SERVICE
             }

@@ -17,8 +17,7 @@ pub(crate) struct Compression {
     pub(crate) accepted: Vec<Encoding>,
     /// Whether this process has chosen the encoding of the requests. gRPC cannot negotiate it, so a relay
     /// does not pass the choice of its caller on to a gRPC server.
-    #[cfg_attr(not(feature = "grpc"), allow(dead_code, reason = "iroh negotiates"))]
-    is_chosen: bool,
+    is_chosen: AtomicBool,
 }
 
 impl Compression {
@@ -32,18 +31,17 @@ impl Compression {
         this
     }
 
-    /// Describes a call of this process.
+    /// Makes this process compress the requests.
     #[cfg(any(feature = "grpc", feature = "compression"))]
-    pub(crate) fn chosen(requests: Option<Encoding>, accepted: Vec<Encoding>) -> Self {
-        Self {
-            is_chosen: true,
-            ..Self::received(requests, accepted)
-        }
+    pub(crate) fn choose(&self, encoding: Encoding) {
+        self.requests.set_encoding(Some(encoding));
+        self.is_chosen.store(true, Ordering::Relaxed);
     }
 
-    #[cfg(feature = "grpc")]
     pub(crate) fn chosen_encoding(&self) -> Option<Encoding> {
-        self.requests.encoding().filter(|_| self.is_chosen)
+        self.requests
+            .encoding()
+            .filter(|_| self.is_chosen.load(Ordering::Relaxed))
     }
 
     /// Returns an encoding that the caller accepts, if the service compresses its responses.
@@ -92,7 +90,7 @@ impl Compressed {
     }
 
     pub(crate) fn set_arrived(&self, compressed: bool, bytes: usize) {
-        if !compressed && bytes >= MIN_COMPRESSED_BYTES && self.encoding().is_some() {
+        if !compressed && bytes >= MIN_COMPRESSED_BYTES {
             self.was_plain.store(true, Ordering::Relaxed);
         }
         self.arrived.store(compressed, Ordering::Relaxed);

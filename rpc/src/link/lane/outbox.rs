@@ -3,7 +3,6 @@
 use std::{
     fmt, mem,
     ops::RangeInclusive,
-    pin::pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -12,12 +11,13 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use tokio::{sync::Notify, task::yield_now};
+use tokio::sync::Notify;
 
 use crate::link::{
     budget::{BlockedLane, Budget},
     limits::MAX_LANE_QUEUE_BYTES,
 };
+use crate::platform::wake_last;
 
 /// Queue of frames that wait to be written to a lane. Its lock also guards a value of type `T`: on a client, the calls of the lane.
 ///
@@ -57,7 +57,7 @@ const COUNTED_STEP_BYTES: usize = 4096;
 pub(crate) enum Wake {
     /// Wakes the pump immediately.
     Now,
-    /// Wakes the pump after all tasks that are ready now. Other calls are in flight, and their frames go into the same write.
+    /// Wakes the pump with [`wake_last`]. Other calls are in flight, and their frames go into the same write.
     Last,
     /// Does not wake the pump, because the code that queues the frame also runs the pump.
     ///
@@ -258,13 +258,6 @@ impl<T> fmt::Debug for Outbox<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outbox").finish_non_exhaustive()
     }
-}
-
-/// Makes the runtime wake a task after all tasks that are ready now.
-///
-/// Tokio defers the wakers of `yield_now` until no other task is ready. Calling the waker directly could run the task next.
-pub(super) fn wake_last(task: &Waker) {
-    let _ = pin!(yield_now()).poll(&mut Context::from_waker(task));
 }
 
 /// Closes the queue of a lane when it is dropped, because no pump writes the queue any more.

@@ -10,13 +10,14 @@ use std::{
 
 use bytes::Bytes;
 
-use super::outbox::{CloseOnDrop, Outbox, wake_last};
+use super::outbox::{CloseOnDrop, Outbox};
 use crate::{
     link::{
         budget::BlockedLane,
         io::{Broken, RecvHalf, SendHalf},
         stream::{FrameReader, ReadError},
     },
+    platform::wake_last,
     wire::Header,
 };
 

@@ -92,7 +92,7 @@ impl CallCount {
         }
     }
 
-    fn sub(&self, place: Rank) {
+    pub(super) fn sub(&self, place: Rank) {
         match &self.accounts {
             Some(accounts) => accounts.of(place).give_back(1),
             None => _ = self.calls.fetch_sub(1, Ordering::Relaxed),
@@ -117,7 +117,7 @@ pub(super) struct Calls {
 
 #[derive(Default)]
 struct Table {
-    running: HashMap<RequestId, Running>,
+    running: HashMap<RequestId, Running, foldhash::fast::RandomState>,
     /// Serial number of the next call.
     next_serial: u64,
     /// Whether the connection has ended. Calls that begin afterwards are aborted.
@@ -129,6 +129,8 @@ struct Running {
     serial: u64,
     /// Task of the handler, if the call has one.
     task: Option<AbortHandle>,
+    /// Whether the cancellation has arrived before the task.
+    is_cancelled: bool,
 }
 
 impl Calls {
@@ -146,13 +148,18 @@ impl Calls {
         lock(&self.table).running.len()
     }
 
+    /// Returns the number of calls without the lock.
+    pub(super) fn estimate(&self) -> usize {
+        self.len.load(Ordering::Relaxed)
+    }
+
     /// Checks the request id of a new call and returns the number of calls in flight.
     ///
     /// # Errors
     /// The id is zero or in use.
     #[inline]
     pub(super) fn check_id(&self, id: RequestId) -> Result<usize, WireError> {
-        // Handlers that do not wait never enter the table. It is empty while there are only such handlers, and then needs no lock.
+        // Inline calls that do not wait never enter the table. It is empty while there are only such handlers, and then needs no lock.
         let calls = self.len.load(Ordering::Acquire);
         if id.0 == [0; 16] || calls > 0 && lock(&self.table).running.contains_key(&id) {
             return Err(WireError::RequestId);
@@ -211,7 +218,11 @@ impl Calls {
         let mut table = lock(&self.table);
         let serial = table.next_serial;
         match table.running.entry(id) {
-            Entry::Vacant(entry) => entry.insert(Running { serial, task: None }),
+            Entry::Vacant(entry) => entry.insert(Running {
+                serial,
+                task: None,
+                is_cancelled: false,
+            }),
             Entry::Occupied(_) => return Err(WireError::RequestId),
         };
         table.next_serial += 1;
@@ -222,9 +233,11 @@ impl Calls {
     }
 
     /// Removes a call, unless it was cancelled already.
-    pub(super) fn end(&self, id: RequestId, serial: u64, place: Rank) {
+    pub(super) fn end(&self, id: RequestId, serial: u64, place: impl Into<Option<Rank>>) {
         self.remove_if(id, |call| call.serial == serial);
-        self.peer_calls.sub(place);
+        if let Some(place) = place.into() {
+            self.peer_calls.sub(place);
+        }
     }
 
     /// Sets the task of a call, so that [`cancel`](Self::cancel) can abort it.
@@ -235,7 +248,12 @@ impl Calls {
         } else if let Some(call) = table.running.get_mut(&id)
             && call.serial == serial
         {
-            call.task = Some(task);
+            if call.is_cancelled {
+                drop(table);
+                task.abort();
+            } else {
+                call.task = Some(task);
+            }
         }
     }
 
@@ -243,7 +261,10 @@ impl Calls {
     ///
     /// The call is removed immediately, because the client may already have begun another call in its place.
     pub(super) fn cancel(&self, id: RequestId) {
-        if let Some(task) = self.remove_if(id, |call| call.task.is_some()) {
+        if let Some(task) = self.remove_if(id, |call| {
+            call.is_cancelled = true;
+            call.task.is_some()
+        }) {
             task.abort();
         }
     }
@@ -252,13 +273,13 @@ impl Calls {
     fn remove_if(
         &self,
         id: RequestId,
-        condition: impl FnOnce(&Running) -> bool,
+        condition: impl FnOnce(&mut Running) -> bool,
     ) -> Option<AbortHandle> {
         let mut table = lock(&self.table);
-        let call = match table.running.entry(id) {
-            Entry::Occupied(call) if condition(call.get()) => call.remove(),
-            _ => return None,
+        let Entry::Occupied(mut call) = table.running.entry(id) else {
+            return None;
         };
+        let call = condition(call.get_mut()).then(|| call.remove())?;
         self.count(&table);
         call.task
     }

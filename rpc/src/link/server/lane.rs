@@ -1,4 +1,4 @@
-//! Serves a lane. Each handler is polled once immediately, and becomes a task only if it has to wait.
+//! Serves a lane. A [`Schedule`] decides on which task each call begins.
 
 use std::pin::Pin;
 use std::{
@@ -31,7 +31,7 @@ use crate::{
     },
     method::Priority,
     observe,
-    server::{Started, too_many_trailers},
+    server::{HandlerFuture, Order, Schedule, Started, too_many_trailers},
     status::{Result, Status},
     wire::{
         self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
@@ -71,6 +71,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
         responses: BytesMut::new(),
+        schedule: Schedule::new(Order::BeforeAll),
         priority,
     };
     let mut pump = Pump::new(send, reader, outbox, requests);
@@ -145,6 +146,7 @@ struct Requests<L: Link, D> {
     outbox: Arc<Outbox>,
     /// Responses of handlers that did not wait. They are queued together.
     responses: BytesMut,
+    schedule: Schedule,
     priority: Priority,
 }
 
@@ -156,7 +158,15 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
         !self.outbox.is_full() && self.responses.len() < MAX_LANE_QUEUE_BYTES
     }
 
+    fn expects_frames(&mut self, turns: usize) -> bool {
+        turns == 0
+            && self.schedule.is_parallel()
+            && self.priority != Priority::Critical
+            && self.state.calls.estimate() > 0
+    }
+
     fn on_pause(&mut self) {
+        self.schedule.end_batch();
         if !self.responses.is_empty() {
             self.outbox
                 .put(Wake::Never, |out| out.extend_from_slice(&self.responses));
@@ -178,7 +188,8 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
     }
 
     fn is_done(&self) -> bool {
-        self.state.is_drained()
+        // A call on another worker may have queued its response after the last write.
+        self.state.is_drained() && self.outbox.queued_bytes() == 0
     }
 }
 
@@ -208,73 +219,107 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let body = Body::one(Bytes::copy_from_slice(message));
         let request = self.state.request(target, head, codec, body);
-        let deadline = request.deadline;
-        let started = self.state.call(request).start();
-        let call = match started {
-            Started::Waits(call) => call,
-            Started::Done(result) => {
-                if !header.oneway
-                    && let Some(large) =
-                        put_result(&mut self.responses, id, codec, self.state.sizes, result)
-                {
-                    let active = self.state.begin(id, place)?;
-                    let (state, outbox) = (Arc::clone(&self.state), Arc::clone(&self.outbox));
-                    self.spawn(
-                        (id, active.serial()),
-                        send_large(state, outbox, active, large, codec, self.priority, deadline),
-                    );
+        let (state, deadline, priority) = (&self.state, request.deadline, self.priority);
+        let reply = || {
+            Ok(Reply {
+                active: state.begin(id, place)?,
+                outbox: Arc::clone(&self.outbox),
+                codec,
+                priority,
+                deadline,
+                is_wanted: !header.oneway,
+            })
+        };
+        // Without an answer, only the speed of this task slows the sender down.
+        let is_inline = || header.oneway || state.dispatch.is_inline(request.method.path());
+        let (serial, task) = if let Some(turn) = self.schedule.next(request.is_oneway(), is_inline)
+        {
+            let reply = reply()?;
+            let serial = reply.active.serial();
+            let on_wait = || {
+                let state = Arc::clone(state);
+                move |task| state.calls.set_task(id, serial, task)
+            };
+            let call = || {
+                let call = reply.active.state.call(request);
+                reply.send(call)
+            };
+            (serial, turn.spawn(call, on_wait))
+        } else {
+            match state.call(request).start() {
+                Started::Waits(call) => {
+                    let reply = reply()?;
+                    (
+                        reply.active.serial(),
+                        Some(spawn(reply.send(call)).abort_handle()),
+                    )
                 }
-                return Ok(());
+                Started::Done(_) if header.oneway => return Ok(()),
+                Started::Done(result) => {
+                    let Some(large) =
+                        put_result(&mut self.responses, id, codec, state.sizes, result)
+                    else {
+                        return Ok(());
+                    };
+                    let reply = reply()?;
+                    (
+                        reply.active.serial(),
+                        Some(spawn(send_large(reply, large)).abort_handle()),
+                    )
+                }
             }
         };
-        let active = self.state.begin(id, place)?;
-        let (state, outbox, priority) = (
-            Arc::clone(&self.state),
-            Arc::clone(&self.outbox),
-            self.priority,
-        );
-        let oneway = header.oneway;
-        self.spawn((id, active.serial()), async move {
-            let mut result = call.await;
-            if oneway {
-                return;
-            }
-            if outbox.is_full() && !outbox.is_closed() {
-                // Boxed, because few calls have to wait.
-                Box::pin(wait_for_room(&state, &outbox, &mut result)).await;
-            }
-            let mut large = None;
-            // With other calls in flight, their responses can share the write.
-            let wake = if state.calls.len() > 1 {
-                Wake::Last
-            } else {
-                Wake::Now
-            };
-            outbox.put(wake, |out| {
-                large = put_result(out, id, codec, state.sizes, result)
-            });
-            match large {
-                None => drop(active),
-                // Boxed, because most responses fit into a frame.
-                Some(large) => {
-                    Box::pin(send_large(
-                        state, outbox, active, large, codec, priority, deadline,
-                    ))
-                    .await
-                }
-            }
-        });
+        if let Some(task) = task {
+            state.calls.set_task(id, serial, task);
+        }
         Ok(())
     }
+}
 
-    /// Spawns the task of a call, so that a cancellation can abort it.
-    fn spawn(
-        &self,
-        (id, serial): (RequestId, u64),
-        call: impl Future<Output = ()> + Send + 'static,
-    ) {
-        let task = spawn(call);
-        self.state.calls.set_task(id, serial, task.abort_handle());
+/// The way back to the client, for a call that has a task.
+struct Reply<L: Link, D: Dispatch> {
+    active: ActiveCall<L, D>,
+    outbox: Arc<Outbox>,
+    codec: Codec,
+    priority: Priority,
+    deadline: Option<Instant>,
+    is_wanted: bool,
+}
+
+impl<L: Link, D: Dispatch> Reply<L, D> {
+    async fn send(mut self, call: HandlerFuture) {
+        let mut result = call.await;
+        if !self.is_wanted {
+            return;
+        }
+        let (state, outbox) = (&self.active.state, &self.outbox);
+        if outbox.is_full() && !outbox.is_closed() {
+            // Boxed, because few calls have to wait.
+            Box::pin(wait_for_room(state, outbox, &mut result)).await;
+        }
+        let mut large = None;
+        // With other calls in flight, their responses can share the write.
+        let wake = if state.calls.estimate() > 1 {
+            Wake::Last
+        } else {
+            Wake::Now
+        };
+        outbox.put(wake, |out| {
+            large = put_result(
+                out,
+                self.active.id(),
+                self.codec,
+                self.active.state.sizes,
+                result,
+            );
+            if large.is_none() {
+                self.active.free_place();
+            }
+        });
+        if let Some(large) = large {
+            // Boxed, because most responses fit into a frame.
+            Box::pin(send_large(self, large)).await;
+        }
     }
 }
 
@@ -377,15 +422,16 @@ fn size_bytes(response: &Response) -> usize {
 }
 
 /// Sends a response that is too large for the lane, or that is a stream, on its own one-way stream.
-async fn send_large<L: Link, D: Dispatch>(
-    state: Arc<State<L, D>>,
-    outbox: Arc<Outbox>,
-    active: ActiveCall<L, D>,
-    response: Response,
-    codec: Codec,
-    priority: Priority,
-    deadline: Option<Instant>,
-) {
+async fn send_large<L: Link, D: Dispatch>(reply: Reply<L, D>, response: Response) {
+    let Reply {
+        active,
+        outbox,
+        codec,
+        priority,
+        deadline,
+        ..
+    } = reply;
+    let state = &active.state;
     let stream = state.link.open_uni();
     let exceeded = match state
         .budget

@@ -241,7 +241,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             state: Arc::clone(self),
             id,
             serial,
-            place,
+            place: Some(place),
         })
     }
 
@@ -330,10 +330,10 @@ pub(super) fn deadline(head: &RequestHead<'_>) -> Option<Instant> {
 
 /// Guard of a call in flight.
 pub(super) struct ActiveCall<L: Link, D: Dispatch> {
-    state: Arc<State<L, D>>,
+    pub(super) state: Arc<State<L, D>>,
     id: RequestId,
     serial: u64,
-    place: Rank,
+    place: Option<Rank>,
 }
 
 impl<L: Link, D: Dispatch> ActiveCall<L, D> {
@@ -343,6 +343,13 @@ impl<L: Link, D: Dispatch> ActiveCall<L, D> {
 
     pub(super) fn serial(&self) -> u64 {
         self.serial
+    }
+
+    /// Frees the place of the peer, which may call again as soon as it has the response.
+    pub(super) fn free_place(&mut self) {
+        if let Some(place) = self.place.take() {
+            self.state.calls.peer_calls.sub(place);
+        }
     }
 }
 

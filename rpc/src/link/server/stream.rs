@@ -15,7 +15,7 @@ use crate::{
     },
     metadata::Metadata,
     method::MethodDescriptor,
-    platform::{Instant, sleep_until},
+    platform::{Instant, sleep_until, wake_worker},
     server::too_many_trailers,
     status::Status,
     wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
@@ -90,6 +90,10 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     subscribed
         .iter()
         .for_each(|it| request.set_extension(it.clone()));
+    // A handler with one request does this when its message has arrived.
+    if !single {
+        wake_worker().await;
+    }
     let call = state.call(request);
     if header.oneway {
         // The client stops reading immediately. For a one-way call this is no cancellation.

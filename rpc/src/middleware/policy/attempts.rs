@@ -1,6 +1,7 @@
 //! [`Repeated`]: makes the attempts that a [`MethodPolicy`] allows.
 
 use std::{
+    future::ready,
     sync::{Arc, atomic::AtomicUsize},
     time::Duration,
 };
@@ -9,9 +10,12 @@ use futures_util::{StreamExt as _, future::OptionFuture, stream::FuturesUnordere
 
 use super::method::MethodPolicy;
 use crate::{
-    call::{Kept, Policy, Pushback, Request, Response, Throttle, Tried, Wait, send},
+    call::{
+        Kept, Observer, Policy, Pushback, Request, Response, Throttle, Tried, Wait, observe, send,
+    },
+    code::Code,
     dispatch::{Channel, Dispatch, as_inner},
-    platform::sleep,
+    platform::{Instant, after, sleep},
     status::{Result, Status},
 };
 
@@ -38,6 +42,7 @@ impl Dispatch for Repeated {
                         made: 0,
                         max,
                         delays: 0,
+                        not_before: Instant::now(),
                     },
                     &self.kept_bytes,
                     request,
@@ -45,11 +50,31 @@ impl Dispatch for Repeated {
                 .await?
             }
         };
-        self.throttle.iter().for_each(|it| it.succeeded());
-        Ok(response)
+        let Some(throttle) = &self.throttle else {
+            return Ok(response);
+        };
+        observe(
+            Outcome(Arc::clone(throttle), self.policy.codes.clone()),
+            None,
+            || ready(Ok(response)),
+        )
+        .await
     }
 
     as_inner!();
+}
+
+/// Counts a call whose response has begun, at its end.
+struct Outcome(Arc<Throttle>, Vec<Code>);
+
+impl Observer for Outcome {
+    fn end(&mut self, code: Code) {
+        if code == Code::Ok {
+            self.0.succeeded();
+        } else if self.1.contains(&code) {
+            self.0.failed();
+        }
+    }
 }
 
 struct Attempts<'a> {
@@ -58,6 +83,7 @@ struct Attempts<'a> {
     max: u32,
     /// Number of delays since the server last chose one.
     delays: i32,
+    not_before: Instant,
 }
 
 impl Policy for Attempts<'_> {
@@ -67,10 +93,8 @@ impl Policy for Attempts<'_> {
     async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
         let Repeated { inner, policy, .. } = self.layer;
         let check = kept.request.executions.watch();
-        let interval = policy
-            .hedging_delay
-            .filter(|_| !kept.request.body.is_stream());
-        let mut running = FuturesUnordered::from_iter([inner.dispatch(self.request(kept))]);
+        let interval = policy.hedging_delay;
+        let mut running = FuturesUnordered::from_iter([inner.dispatch(self.numbered(kept.copy()))]);
         let mut delay = interval;
         loop {
             let due = OptionFuture::from(delay.filter(|_| self.made < self.max).map(sleep));
@@ -80,10 +104,13 @@ impl Policy for Attempts<'_> {
                 Some(()) = due => None,
             };
             delay = match ended {
-                None if self.may_repeat() => {
-                    running.push(inner.dispatch(self.request(kept)));
-                    interval
-                }
+                None if self.may_repeat() => match kept.another() {
+                    Some(request) => {
+                        running.push(inner.dispatch(self.numbered(request)));
+                        interval
+                    }
+                    None => interval.max(Some(STREAM_INTERVAL)),
+                },
                 None => None,
                 // A member that refuses the call says nothing about the attempts that still run.
                 Some(Err(status))
@@ -111,10 +138,16 @@ impl Policy for Attempts<'_> {
                 self.max = self.made;
                 return None;
             }
-            Some(Pushback::After(delay)) => (delay, 0),
+            Some(Pushback::After(delay)) => {
+                self.not_before = after(Instant::now(), delay);
+                (delay, 0)
+            }
             None => (policy.delay(self.delays), self.delays.saturating_add(1)),
         };
-        (is_listed && self.may_repeat()).then_some(delay)
+        // The channel below leaves its own repetition of refused calls to this layer.
+        let is_refused = status.code() == Code::Unavailable && !status.was_accepted();
+        ((is_listed || is_refused) && self.may_repeat())
+            .then(|| delay.max(self.not_before.saturating_duration_since(Instant::now())))
     }
 }
 
@@ -123,8 +156,7 @@ impl Attempts<'_> {
         self.made < self.max && self.layer.throttle.as_deref().is_none_or(Throttle::allows)
     }
 
-    fn request(&mut self, kept: &mut Kept<'_>) -> Request {
-        let mut request = kept.copy();
+    fn numbered(&mut self, mut request: Request) -> Request {
         if self.made > 0 {
             request.metadata.set_previous_attempts(self.made);
         }
@@ -132,3 +164,6 @@ impl Attempts<'_> {
         request
     }
 }
+
+/// Minimum time between checks whether a stream of requests has ended.
+const STREAM_INTERVAL: Duration = Duration::from_millis(10);

@@ -48,6 +48,9 @@ impl MethodPolicy {
     /// Repeats a call that fails with one of `codes` before its response begins. The first attempt counts.
     /// Replaces [`hedge`](Self::hedge).
     ///
+    /// Unlike gRPC, the single response of a trait's method begins only when it is complete, and a call whose
+    /// next delay would pass the deadline returns its last error at once.
+    ///
     /// A stream of requests is repeated while it has sent at most [`MAX_KEPT_BYTES`](crate::call::MAX_KEPT_BYTES).
     pub fn retry(self, max_attempts: u32, codes: impl IntoIterator<Item = Code>) -> Self {
         Self {
@@ -68,7 +71,7 @@ impl MethodPolicy {
     /// possible. The first response cancels the other attempts. Replaces [`retry`](Self::retry).
     ///
     /// A failure with one of `non_fatal` starts the next attempt at once, and any other ends the call. A stream
-    /// of requests has one attempt at a time.
+    /// of requests gets further attempts once it has ended.
     pub fn hedge(
         self,
         max_attempts: u32,

@@ -12,13 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 use crate::{
     call::{Batch, Body, BodyStream, Compression, KeepsSending, Request, Response},
     dispatch::{Channel, Dispatch, as_inner},
     metadata::Metadata,
-    platform::{Handle, sleep},
+    platform::{Handle, Instant, sleep_until},
     status::Result,
 };
 
@@ -30,25 +30,24 @@ impl Dispatch for LikeTonic {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         // With a new value, the responses are not compressed again within this process.
         request.compression = request.compression.map(|it| {
-            Arc::new(Compression::chosen(
-                it.requests.encoding(),
-                it.accepted.clone(),
-            ))
+            let own = Compression::received(None, it.accepted.clone());
+            it.requests.encoding().inspect(|it| own.choose(*it));
+            Arc::new(own)
         });
         request.set_extension(KeepsSending);
         if !request.body.is_stream() {
             return self.inner.dispatch(request).await;
         }
-        let (requests, _open) = watch::channel(());
+        let ended = Arc::default();
         request.body = Body::stream(Half {
             body: request.body,
-            role: Role::Requests { _open },
+            role: Role::Requests(Arc::clone(&ended)),
         });
         let mut response = self.inner.dispatch(request).await?;
         if response.body.is_stream() {
             response.body = Body::stream(Half {
                 body: response.body,
-                role: Role::Responses(requests, Handle::current()),
+                role: Role::Responses(ended, Handle::current()),
             });
         }
         Ok(response)
@@ -62,12 +61,10 @@ struct Half {
     role: Role,
 }
 
+/// Both halves share the time at which the requests have ended.
 enum Role {
-    Requests {
-        _open: watch::Receiver<()>,
-    },
-    /// The channel closes with the requests.
-    Responses(watch::Sender<()>, Handle),
+    Requests(Arc<SetOnce<Instant>>),
+    Responses(Arc<SetOnce<Instant>>, Handle),
 }
 
 impl BodyStream for Half {
@@ -86,11 +83,11 @@ impl BodyStream for Half {
 
 impl Drop for Half {
     fn drop(&mut self) {
-        if let Role::Responses(requests, runtime) = &self.role
-            && !requests.is_closed()
-        {
-            let (requests, mut body) = (
-                requests.clone(),
+        if let Role::Requests(ended) = &self.role {
+            let _ = ended.set(Instant::now());
+        } else if let Role::Responses(ended, runtime) = &self.role {
+            let (ended, mut body) = (
+                Arc::clone(ended),
                 mem::replace(&mut self.body, Body::empty()),
             );
             runtime.spawn(async move {
@@ -100,8 +97,7 @@ impl Drop for Half {
                     }
                 };
                 let sent = async {
-                    requests.closed().await;
-                    sleep(LINGER).await;
+                    sleep_until(*ended.wait().await + LINGER).await;
                 };
                 select! {
                     () = discard => {}

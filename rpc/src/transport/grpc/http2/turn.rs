@@ -2,13 +2,11 @@
 
 use std::{
     mem,
-    pin::pin,
     task::{Context, Poll},
 };
 
-use tokio::task::yield_now;
-
 use super::traffic::Traffic;
+use crate::platform::wake_last;
 
 /// Delays the task of a connection until the other tasks that are ready have run.
 ///
@@ -23,12 +21,7 @@ pub(crate) struct LastTurn {
 
 impl LastTurn {
     /// Returns `Ready` when the task should poll `h2`.
-    pub(crate) fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-        calls: usize,
-        traffic: &Traffic,
-    ) -> Poll<()> {
+    pub(crate) fn poll(&mut self, cx: &Context<'_>, calls: usize, traffic: &Traffic) -> Poll<()> {
         let before = mem::replace(&mut self.total_bytes, traffic.total_bytes());
         let is_bulk = self.total_bytes.wrapping_sub(before) >= calls * BULK_BYTES;
         if mem::take(&mut self.has_yielded) || calls <= 1 || is_bulk {
@@ -39,9 +32,9 @@ impl LastTurn {
     }
 
     /// Wakes the task after the other tasks that are ready.
-    pub(crate) fn again(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn again(&mut self, cx: &Context<'_>) {
         self.has_yielded = true;
-        let _ = pin!(yield_now()).poll(cx);
+        wake_last(cx.waker());
     }
 }
 

@@ -11,8 +11,8 @@ use crate::{
 /// Chooses whether each request is compressed, and reports whether a response was compressed.
 ///
 /// Wrap a channel with this layer. The channel needs an encoding, set with
-/// [`send_compressed`](crate::transport::grpc::GrpcConnector::send_compressed). Without an encoding, requests are not compressed. The layer
-/// has no effect on transports other than gRPC. Handlers have the same methods in their [`Context`](crate::Context).
+/// [`send_compressed`](crate::transport::grpc::GrpcConnector::send_compressed). Without an encoding, requests are not compressed. On iroh,
+/// `Channel::compress` sets the encoding. Handlers have the same methods in their [`Context`](crate::Context).
 ///
 /// All calls through a layer share one choice. For concurrent calls with different choices, create a layer for each; layers and clones of a
 /// channel are cheap.

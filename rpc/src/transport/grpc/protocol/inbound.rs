@@ -324,7 +324,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
                 Side::Client => &compression.responses,
                 Side::Server => &compression.requests,
             };
-            messages.set_arrived(compressed, bytes);
+            messages.set_arrived(compressed, self.encoding.map_or(0, |_| bytes));
         }
     }
 

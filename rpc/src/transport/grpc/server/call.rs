@@ -213,7 +213,16 @@ where
     let accepted = headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING);
     let responses = options.response_encoding(accepted);
     // A service of tonic, or the server behind a relay, decides itself whether it compresses.
-    let accepted = accepted.filter(|_| request.method.descriptor().is_none());
+    // So does a router within another server.
+    let accepted = accepted.filter(|_| request.method.descriptor().is_none() || accounts.is_none());
+    if Encoding::ALL.is_empty()
+        && accepted.is_some()
+        && request.peer == Peer::Unknown
+        && accounts.is_none()
+    {
+        static WARNED: std::sync::Once = std::sync::Once::new();
+        WARNED.call_once(|| crate::text::warn("a client accepts compressed responses, which need the feature `grpc-compression` of blixard-rpc"));
+    }
     let accepted = Vec::from_iter(encoding::listed(
         accepted.map_or(&[], HeaderValue::as_bytes),
         Encoding::ALL,

@@ -28,12 +28,11 @@ use super::{
     connection::{ConnectionContext, UNKNOWN_PEER},
     in_flight::Chunk,
     refusal::farewell,
-    respond::{serve_call, start},
+    respond::serve_call,
     shutdown::{ConnectionShutdown, NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
     unary::Unary,
 };
-use crate::platform;
 use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
     call::Peer,
@@ -44,6 +43,10 @@ use crate::{
         },
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, Tcp, linger},
     },
+};
+use crate::{
+    platform,
+    server::{Order, Schedule, start},
 };
 
 /// Performs the HTTP/2 handshake.
@@ -141,6 +144,7 @@ where
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
+    let mut schedule = Schedule::new(Order::BeforeOneway);
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
@@ -192,7 +196,7 @@ where
                 Some(Ok(())) => {
                     // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
                     wakes.pause();
-                    start_batch(&mut batch, &connection, &mut shutdown);
+                    start_batch(&mut batch, &connection, &mut shutdown, &mut schedule);
                 }
                 Some(Err(error)) => {
                     broke(&connection, &error);
@@ -240,21 +244,33 @@ fn start_batch(
     batch: &mut VecDeque<(http::Request<RecvBody>, SendResponse<Chunk>)>,
     connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
+    schedule: &mut Schedule,
 ) {
     let (begun, accounts) = (platform::Instant::now(), &connection.accounts);
     while let Some((mut request, respond)) = batch.pop_front() {
         if let Some(until) = shutdown.on_call() {
             request.body_mut().may_stall();
-            let call = serve_call(Arc::clone(connection), request, respond);
+            let connection = Arc::clone(connection);
             platform::spawn(async move {
                 sleep_until(until).await;
-                call.await;
+                serve_call(connection, request, respond).await;
             });
         } else if let Some(unary) = Unary::read(connection, &mut request) {
-            unary.start(connection, respond);
+            unary.start(connection, respond, schedule);
         } else {
             request.body_mut().may_stall();
-            start(serve_call(Arc::clone(connection), request, respond));
+            let (router, path) = (&connection.router, request.uri().path());
+            let turn = schedule.next(router.resolve(path).is_some_and(|it| it.oneway), || {
+                router.is_inline(path) && connection.tonic_service(&request).is_none()
+            });
+            let call = serve_call(Arc::clone(connection), request, respond);
+            match turn {
+                Some(turn) => {
+                    let call = Box::pin(call);
+                    turn.spawn(|| call, || drop)
+                }
+                None => start(call),
+            };
         }
         // A large response is written before the next one is created, which can then reuse its memory.
         let is_large = connection.has_large_response.swap(false, Ordering::Relaxed);
@@ -264,6 +280,7 @@ fn start_batch(
             break;
         }
     }
+    schedule.end_batch();
 }
 
 /// Time after which completed responses no longer wait for the other handlers of their batch.

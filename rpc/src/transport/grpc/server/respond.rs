@@ -4,7 +4,7 @@ use std::{
     future::poll_fn,
     pin::{Pin, pin},
     sync::{Arc, atomic::Ordering},
-    task::{Context, Poll, Waker},
+    task::Poll,
 };
 
 use futures_util::FutureExt as _;
@@ -17,46 +17,37 @@ use super::{
     connection::{ConnectionContext, ResponseBody, response_not_read},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
 };
-use crate::platform;
+
 use crate::transport::grpc::{
     http2::{Pump, RecvBody},
     socket::LINGER,
 };
 
-/// Polls a call once in the current task, and spawns a task only if the call is not complete. Most calls complete immediately.
-///
-/// The task polls the call again and registers its own waker, so an earlier wake-up can be ignored.
-pub(super) fn start(call: impl Future<Output = ()> + Send + 'static) {
-    let mut call = Box::pin(call);
-    let cx = &mut Context::from_waker(Waker::noop());
-    if call.as_mut().poll(cx).is_pending() {
-        platform::spawn(call);
-    }
-}
-
-/// Runs a call of any kind.
-pub(super) async fn serve_call(
+/// Admits a call of any kind, and returns the future that runs it.
+pub(super) fn serve_call(
     connection: Arc<ConnectionContext>,
     mut request: http::Request<RecvBody>,
     mut respond: SendResponse<Chunk>,
-) {
-    if connection.is_aborted() {
-        // The call was not started, so the client may retry it on another connection.
-        respond.send_reset(Reason::REFUSED_STREAM);
-        return;
-    }
+) -> impl Future<Output = ()> {
     // The place is held until the response was sent.
     let (call, refusal) = InFlight::begin(&connection, request.uri().path());
-    let answered = call.watch(&mut request);
-    // Boxed, so that a stream that lasts long does not keep the memory of this future.
-    let answer = Box::pin(connection.answer(refusal, request));
-    respond_with(
-        Arc::clone(&connection),
-        respond,
-        Arc::clone(&call),
-        answer.inspect(|_| answered()),
-    )
-    .await;
+    async move {
+        if connection.is_aborted() {
+            // The call was not started, so the client may retry it on another connection.
+            respond.send_reset(Reason::REFUSED_STREAM);
+            return;
+        }
+        let answered = call.watch(&mut request);
+        // Boxed, so that a stream that lasts long does not keep the memory of this future.
+        let answer = Box::pin(connection.answer(refusal, request));
+        respond_with(
+            Arc::clone(&connection),
+            respond,
+            Arc::clone(&call),
+            answer.inspect(|_| answered()),
+        )
+        .await;
+    }
 }
 
 /// Sends the response that `answer` returns, unless the call ends first.

@@ -1,6 +1,6 @@
 //! [`Unary`]: starts unary calls whose request has arrived completely, and sends small responses at once.
 //!
-//! These calls need no body streams, and no task unless their handler waits. All other calls, and all errors in headers,
+//! These calls need no body streams, and their tasks are small. All other calls, and all errors in headers,
 //! take the general path in the module `respond`.
 
 use std::{future::ready, sync::Arc};
@@ -13,14 +13,15 @@ use super::{
     call::{Head, Reply, is_plain_grpc, refused},
     connection::{ConnectionContext, ResponseBody},
     in_flight::{Chunk, InFlight, UNWATCHED_BYTES},
-    respond::{cannot_send, respond_with, start, unless_ended},
+    respond::{cannot_send, respond_with, unless_ended},
 };
 use crate::platform;
 use crate::{
     call::{Body, Response},
+    dispatch::Dispatch as _,
     metadata::Metadata,
     method::Shape,
-    server::{HandlerFuture, Started},
+    server::{HandlerFuture, Schedule, Started, start},
     transport::grpc::{
         http2::RecvBody,
         protocol::{PREFIX_BYTES, framed, headers, is_one_message, status},
@@ -66,23 +67,25 @@ impl Unary {
         Some(Self { head, message })
     }
 
-    /// Runs the handler until it waits, and sends its response if it has one.
+    /// Starts the handler, and sends its response.
     #[inline]
     pub(super) fn start(
         self,
         connection: &Arc<ConnectionContext>,
         mut respond: SendResponse<Chunk>,
+        schedule: &mut Schedule,
     ) {
         let Self { head, message } = self;
         let (router, method) = (&connection.router, head.method.clone());
         let (call, refusal) = InFlight::begin(connection, method.path());
         if let Some(status) = refusal {
             let answer = ready(refused(&status).map(ResponseBody::Router));
-            return start(respond_with(Arc::clone(connection), respond, call, answer));
+            start(respond_with(Arc::clone(connection), respond, call, answer));
+            return;
         }
         let request = head.into_request(connection.peer.clone(), Body::one(message));
         let (deadline, sizes) = (request.deadline, request.sizes);
-        let started = HandlerFuture::new(router, request).start();
+        let turn = schedule.next(request.is_oneway(), || router.is_inline(method.path()));
         let finish = move |connection: &Arc<_>, mut respond, call, result| {
             let result = match result {
                 Ok(response) => match send_small(&mut respond, response, &call) {
@@ -95,18 +98,35 @@ impl Unary {
             let answer = ready(response.map(ResponseBody::Router));
             start(respond_with(Arc::clone(connection), respond, call, answer));
         };
-        match started {
-            Started::Done(result) => finish(connection, respond, call, result),
-            Started::Waits(handler) => {
-                let connection = Arc::clone(connection);
-                platform::spawn(async move {
-                    if let Some(result) =
-                        unless_ended(&connection, &mut respond, &call, handler).await
-                    {
-                        finish(&connection, respond, call, result);
-                    }
-                });
+        let handler = match turn {
+            Some(_) => Err(request),
+            None => match HandlerFuture::new(router, request).start() {
+                Started::Done(result) => return finish(connection, respond, call, result),
+                Started::Waits(handler) => Ok(handler),
+            },
+        };
+        let connection = Arc::clone(connection);
+        let run = move || {
+            let handler = handler.map_or_else(
+                |request| {
+                    (!connection.is_aborted())
+                        .then(|| HandlerFuture::new(&connection.router, request))
+                },
+                Some,
+            );
+            async move {
+                let Some(handler) = handler else {
+                    return respond.send_reset(h2::Reason::REFUSED_STREAM);
+                };
+                if let Some(result) = unless_ended(&connection, &mut respond, &call, handler).await
+                {
+                    finish(&connection, respond, call, result);
+                }
             }
+        };
+        match turn {
+            Some(turn) => drop(turn.spawn(run, || drop)),
+            None => drop(platform::spawn(run())),
         }
     }
 }

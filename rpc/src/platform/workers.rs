@@ -1,0 +1,43 @@
+//! Shares work between the workers of tokio, any of which a handler may occupy for a long time.
+//!
+//! tokio runs a spawned or woken task next on the same worker, and tells no other worker. If that task
+//! computes, the others stay asleep, and none of them watches sockets and timers. A task that wakes itself
+//! goes to the back of a queue from which all workers take, and one of them is woken.
+
+use std::{
+    future::poll_fn,
+    mem,
+    pin::pin,
+    task::{Context, Poll, Waker},
+};
+
+use tokio::{runtime::Handle, task::yield_now};
+
+/// Returns whether the current runtime can run two tasks at once.
+pub(crate) fn has_workers() -> bool {
+    Handle::try_current().is_ok_and(|it| it.metrics().num_workers() > 1)
+}
+
+/// Lets an idle worker take over the sockets, and the tasks that this one has woken.
+pub(crate) async fn wake_worker() {
+    let mut is_due = has_workers();
+    poll_fn(|cx| {
+        if !mem::take(&mut is_due) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Wakes a task after the tasks that are ready now. With several workers, this holds for the current task only.
+///
+/// `yield_now` would hide the task from the other workers until this one is idle.
+pub(crate) fn wake_last(task: &Waker) {
+    if has_workers() {
+        task.wake_by_ref();
+    } else {
+        let _ = pin!(yield_now()).poll(&mut Context::from_waker(task));
+    }
+}

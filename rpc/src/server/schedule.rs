@@ -1,0 +1,147 @@
+//! [`Schedule`]: decides on which task, and when, each call of a lane or an HTTP/2 connection begins.
+//!
+//! With several workers, each call that is not inline gets a task, so that a handler that computes delays no other call. The
+//! caller of a one-way method cannot await its effect. Later calls therefore begin only when its handler
+//! has ended or waits.
+
+use std::{
+    mem,
+    sync::Arc,
+    task::{Context, Waker},
+};
+
+use tokio::{sync::SetOnce, task::AbortHandle};
+
+use crate::platform::{has_workers, spawn, wake_worker};
+
+/// The later calls that wait for a one-way call.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Order {
+    BeforeAll,
+    /// Clients of gRPC send one-way calls in the background, so other calls overtake them anyway.
+    #[cfg(feature = "grpc")]
+    BeforeOneway,
+}
+
+pub(crate) struct Schedule {
+    order: Order,
+    is_parallel: bool,
+    /// Set when the last one-way call has begun.
+    oneway: Option<Arc<SetOnce<()>>>,
+    /// Whether a call of the current batch has a task. tokio itself wakes a worker for the second one.
+    has_spawned: bool,
+}
+
+impl Schedule {
+    pub(crate) fn new(order: Order) -> Self {
+        let is_parallel = has_workers();
+        // A simulation stands for servers with several workers.
+        #[cfg(feature = "testing")]
+        let is_parallel = is_parallel || crate::platform::simulated::Process::current().is_some();
+        Self {
+            order,
+            is_parallel,
+            oneway: None,
+            has_spawned: false,
+        }
+    }
+
+    pub(crate) const fn is_parallel(&self) -> bool {
+        self.is_parallel
+    }
+
+    /// Returns the turn of the next call, or `None` if it begins at once on the current task.
+    #[inline]
+    pub(crate) fn next(
+        &mut self,
+        is_oneway: bool,
+        is_inline: impl FnOnce() -> bool,
+    ) -> Option<Turn> {
+        self.oneway.take_if(|it| it.initialized());
+        let after = self
+            .oneway
+            .clone()
+            .filter(|_| is_oneway || self.order == Order::BeforeAll);
+        if !self.is_parallel || after.is_none() && is_inline() {
+            return None;
+        }
+        Some(Turn {
+            after,
+            own: is_oneway.then(|| Begun(Arc::clone(self.oneway.insert(Arc::default())))),
+            wakes_worker: !mem::replace(&mut self.has_spawned, true),
+        })
+    }
+
+    /// Records that the current task may wait before the next call.
+    pub(crate) const fn end_batch(&mut self) {
+        self.has_spawned = false;
+    }
+}
+
+/// The place of a call in a [`Schedule`].
+pub(crate) struct Turn {
+    after: Option<Arc<SetOnce<()>>>,
+    own: Option<Begun>,
+    wakes_worker: bool,
+}
+
+impl Turn {
+    /// Runs a call on a task of its own, and returns the handle that cancels it.
+    ///
+    /// A one-way call begins even if its client has left. Its handle goes to `on_wait` afterwards.
+    #[inline]
+    pub(crate) fn spawn<F, W>(
+        self,
+        call: impl FnOnce() -> F + Send + 'static,
+        on_wait: impl FnOnce() -> W,
+    ) -> Option<AbortHandle>
+    where
+        F: Future<Output = ()> + Send + 'static,
+        W: FnOnce(AbortHandle) + Send + 'static,
+    {
+        if self.own.is_none() {
+            return Some(
+                spawn(async move {
+                    self.wait().await;
+                    call().await;
+                })
+                .abort_handle(),
+            );
+        }
+        let on_wait = on_wait();
+        spawn(async move {
+            self.wait().await;
+            if let Some(task) = start(call()) {
+                on_wait(task);
+            }
+        });
+        None
+    }
+
+    async fn wait(&self) {
+        if let Some(after) = &self.after {
+            after.wait().await;
+        }
+        if self.wakes_worker {
+            wake_worker().await;
+        }
+    }
+}
+
+/// Lets the later calls begin when it is dropped.
+struct Begun(Arc<SetOnce<()>>);
+
+impl Drop for Begun {
+    fn drop(&mut self) {
+        let _ = self.0.set(());
+    }
+}
+
+/// Polls a call once in the current task, and spawns a task only if the call is not complete.
+///
+/// The task polls the call again and registers its own waker, so an earlier wake-up can be ignored.
+pub(crate) fn start(call: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
+    let mut call = Box::pin(call);
+    let polled = call.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    polled.is_pending().then(|| spawn(call).abort_handle())
+}

@@ -1,0 +1,135 @@
+//! Handlers of one connection that hold their threads, on both transports and in both directions.
+
+use std::{
+    sync::{Arc, Condvar, Mutex},
+    time::Duration,
+};
+
+use blixard_rpc::{Result, Status, Streaming, connect, iroh_service, serve};
+use blixard_tests::net::soon;
+use bytes::Bytes;
+use tokio::time::sleep;
+
+#[iroh_service]
+trait Work {
+    /// Holds its thread until this number of calls has begun.
+    async fn meet(&self, count: usize, padding: Bytes) -> Result<()>;
+    async fn meet_streaming(&self, mut counts: Streaming<u32>) -> Result<()> {
+        counts.next().await;
+        self.meet(3, Bytes::new()).await
+    }
+    #[rpc(oneway)]
+    async fn post(&self, number: usize);
+    async fn take(&self) -> Result<Vec<usize>>;
+    #[rpc(inline)]
+    async fn task(&self) -> Result<String> {
+        Ok(tokio::task::id().to_string())
+    }
+}
+
+#[derive(Default)]
+struct Worker(Mutex<Vec<usize>>, Condvar);
+
+impl Work for Worker {
+    async fn meet(&self, count: usize, _: Bytes) -> Result<()> {
+        self.post(count).await;
+        let waited = self
+            .1
+            .wait_timeout_while(self.0.lock().unwrap(), Duration::from_secs(10), |it| {
+                it.len() < count
+            })
+            .unwrap()
+            .1;
+        if waited.timed_out() {
+            Err(Status::aborted("the other calls have not begun"))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn post(&self, number: usize) {
+        if number.is_multiple_of(50) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        self.0.lock().unwrap().push(number);
+        self.1.notify_all();
+    }
+
+    async fn take(&self) -> Result<Vec<usize>> {
+        Ok(std::mem::take(&mut self.0.lock().unwrap()))
+    }
+}
+
+/// Returns clients over iroh, from a hub to its agent, and over gRPC.
+async fn clients() -> ([WorkClient; 3], impl Sized) {
+    let service = WorkServer::from_arc(Arc::<Worker>::default());
+    let server = serve(service.clone())
+        .bind("127.0.0.1:0")
+        .grpc("127.0.0.1:0")
+        .spawn()
+        .await
+        .unwrap();
+    let iroh = connect(server.ticket()).offer(service).await.unwrap();
+    WorkClient::new(iroh.clone()).take().await.unwrap();
+    let reverse = server.peers().channel(server.peers().sessions()[0].peer());
+    (
+        [
+            iroh,
+            reverse,
+            connect(server.grpc_url().unwrap()).await.unwrap(),
+        ]
+        .map(WorkClient::new),
+        server,
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_busy_handler_delays_no_other_call() {
+    let (clients, _server) = clients().await;
+    for client in &clients {
+        for bytes in [Some(0), Some(1 << 20), None] {
+            for pause in [0, 30] {
+                let busy = async {
+                    match bytes {
+                        Some(bytes) => client.meet(3, vec![0; bytes].into()).await,
+                        None => {
+                            client
+                                .meet_streaming(Streaming::new(futures_util::stream::once(async {
+                                    sleep(Duration::from_millis(10)).await;
+                                    Ok(1)
+                                })))
+                                .await
+                        }
+                    }
+                };
+                let quick = async {
+                    sleep(Duration::from_millis(pause)).await;
+                    client.meet(2, Bytes::new()).await?;
+                    client.meet(0, Bytes::new()).await
+                };
+                tokio::try_join!(busy, quick).unwrap();
+                assert_eq!(client.take().await.unwrap().len(), 3);
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn small_oneway_calls_on_iroh_begin_before_later_calls() {
+    let (clients, _server) = clients().await;
+    for client in &clients[..2] {
+        client.take().await.unwrap();
+        for number in 0..=500 {
+            client.post(number).await;
+        }
+        assert_eq!(soon(client.take()).await.unwrap(), Vec::from_iter(0..=500));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn inline_calls_share_the_task_of_their_lane() {
+    let (clients, _server) = clients().await;
+    for client in &clients[..2] {
+        assert_eq!(client.task().await.unwrap(), client.task().await.unwrap());
+    }
+}
