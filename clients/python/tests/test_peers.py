@@ -97,6 +97,11 @@ def test_stray_frames_and_streams_are_ignored(fake, unary):
     assert unary(b"") == b"ok"
 
 
+def test_the_probe_of_a_released_server_is_ignored(fake, unary):
+    fake.answer(frame(PONG, id=HELLO_ID), OK)
+    assert unary(b"") == b"ok"
+
+
 @pytest.mark.parametrize("hello", [None, b"\xff", b"\x08\x02", b"\x08\x01\x28\x01"])
 def test_no_usable_hello(connect, fake, hello):
     fake.hello = hello

@@ -154,7 +154,8 @@ class Connection:
                     self.lane.answer(frame)
             elif frame.kind != Kind.PONG:
                 raise Malformed(f"a frame of type {frame.kind} on a lane")
-            elif frame.id == HELLO_ID:
+            elif frame.id == HELLO_ID and frame.payload:
+                # Released servers probe a silent client with an empty Pong that has this id.
                 self._greet(heads.decode_hello(frame.payload))
             elif frame.id == PING_ID:
                 self._ping_age = None
