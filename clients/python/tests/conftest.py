@@ -7,7 +7,10 @@ import logging
 import os
 import queue
 import threading
+from functools import partial
+from types import SimpleNamespace
 
+import grpc
 import pytest
 from fake import FakeServer
 from probe import Probe, ProbeStub
@@ -37,6 +40,8 @@ def without_user_settings(tmp_path_factory):
 def without_logged_errors(caplog):
     yield
     errors = [it for it in caplog.get_records("call") if it.levelno >= logging.ERROR]
+    # grpcio's own channel logs the events that it still has for the loop of an earlier test.
+    errors = [it for it in errors if "PollerCompletionQueue" not in it.getMessage()]
     assert not [it for it in errors if it.name in ("asyncio", "blixard_rpc")]
 
 
@@ -72,6 +77,18 @@ def connect():
         yield lambda ticket, **options: stack.enter_context(
             blixard_rpc.Channel(ticket, **{"connect_timeout": PATIENCE} | options)
         )
+
+
+@pytest.fixture(params=["grpcio", "blixard_rpc"])
+def library(request, probe, ticket):
+    """Opens channels to the probe with each library, so that grpcio confirms a test's claims."""
+    if request.param == "grpcio":
+        target = f"127.0.0.1:{probe.secure_port}", grpc.local_channel_credentials()
+        blocking, aio = (partial(it.secure_channel, *target) for it in (grpc, grpc.aio))
+    else:
+        modules = blixard_rpc, blixard_rpc.aio
+        blocking, aio = (partial(it.Channel, ticket, connect_timeout=PATIENCE) for it in modules)
+    return SimpleNamespace(blocking=blocking, aio=aio)
 
 
 @pytest.fixture

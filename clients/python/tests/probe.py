@@ -20,6 +20,10 @@ class Probe(services.ProbeServicer):
         self.server = grpc.server(ThreadPoolExecutor(16), options=options)
         services.add_ProbeServicer_to_server(self, self.server)
         self.url = f"http://127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
+        # grpcio sends call credentials only to a secure port.
+        self.secure_port = self.server.add_secure_port(
+            "127.0.0.1:0", grpc.local_server_credentials()
+        )
         self.server.start()
 
     def Unary(self, note, context):
@@ -35,8 +39,11 @@ class Probe(services.ProbeServicer):
     def Chat(self, notes, context):
         metadata = [it for it in context.invocation_metadata() if it.key.startswith("x-")]
         context.send_initial_metadata(metadata)
-        peer = dict(context.invocation_metadata())["blixard-peer"]
-        context.set_trailing_metadata([("peer", peer), ("time", str(context.time_remaining()))])
+        peer = dict(context.invocation_metadata()).get("blixard-peer", "")
+        trailers = [it for it in context.invocation_metadata() if it.key.startswith("trail-")]
+        context.set_trailing_metadata(
+            [*trailers, ("peer", peer), ("time", str(context.time_remaining()))]
+        )
         for note in notes:
             self._obey(note, context)
             yield Note(data=note.data + bytes(note.padding))

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import iroh
@@ -104,6 +105,16 @@ async def test_closing_with_grace_completes_calls_and_leaves_no_tasks(ticket):
     assert await call == Note()
     assert channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN
     assert asyncio.all_tasks() == {asyncio.current_task()}
+
+
+def test_event_loops_share_a_channel(ticket):
+    async def chat():
+        return await responses(start(channel, "Chat", Note()))
+
+    channel = connect(ticket)
+    with ThreadPoolExecutor(3) as pool:
+        assert list(pool.map(asyncio.run, [chat() for _ in range(9)])) == [[Note()]] * 9
+    asyncio.run(channel.close())
 
 
 async def test_channels_share_an_endpoint(ticket):

@@ -127,13 +127,13 @@ def test_mistakes_of_the_caller_end_only_their_call(connect, quickstart, stub):
         connect(quickstart).unary_unary(GREET, None, int)(b"")
     with fails("INTERNAL", "deserialize"):
         next(connect(quickstart).unary_stream(GREET, None, int)(b""))
-    for entry in ("X", "a"), ("", "a"), ("user-agent", "a"), ("x", "é"), ("x", "a\n"):
+    for entry in ("X", "a"), ("", "a"), ("host", "a"), ("x", "é"), ("x", "a\n"):
         with pytest.raises(ValueError, match="invalid metadata"):
             stub.Unary(Note(), metadata=[entry])
     with pytest.raises(TypeError, match="pairs"):
         stub.Unary(Note(), metadata={"id": "a"})
-    with pytest.raises(ValueError, match="credentials"):
-        stub.Unary(Note(), credentials=grpc.access_token_call_credentials("a"))
+    with pytest.raises(TypeError, match="credentials"):
+        stub.Unary(Note(), credentials="a")
     assert stub.Unary(Note()) == Note()
 
 

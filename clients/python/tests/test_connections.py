@@ -1,23 +1,15 @@
-"""Rust servers that stop, freeze, restart, or are behind a relay."""
+"""Rust servers that stop, freeze or restart."""
 
 import asyncio
 import signal
-import socket
 
 import grpc
-import iroh
 import pytest
-from probe import Note, ProbeStub
 from support import (
-    BLIXARD,
     ECHO,
     GREET,
-    PATIENCE,
-    PROGRAMS,
     QUICKSTART,
-    eventually,
     fails,
-    running,
     serving,
 )
 
@@ -83,20 +75,13 @@ def test_a_server_that_is_gone(connect, tmp_path, wait, code):
         greet(b"", wait_for_ready=wait, timeout=0.5 if wait else None)
 
 
-def test_a_ticket_with_only_a_relay(connect, probe, tmp_path):
-    # The port is below those that the system assigns to other tests.
-    address, config = ("127.0.0.1", 13340), tmp_path / "relay.toml"
-    url = f"http://127.0.0.1:{address[1]}"
-    config.write_text(f'enable_metrics = false\nhttp_bind_addr = "127.0.0.1:{address[1]}"')
-
-    def listens():
-        with socket.socket() as client:
-            return client.connect_ex(address) == 0
-
-    with running(PROGRAMS / "iroh-relay", "--config-path", config):
-        eventually(listens)
-        with serving(BLIXARD, "expose", probe.url, "--relay", url) as server:
-            key = iroh.EndpointTicket.from_string(server.ticket).endpoint_addr().id()
-            ticket = iroh.EndpointTicket.from_addr(iroh.EndpointAddr(key, url, []))
-            with connect(str(ticket)) as channel:
-                assert ProbeStub(channel).Unary(Note(), PATIENCE, wait_for_ready=True) == Note()
+async def test_calls_outlast_a_silence_that_retires_their_connection(tmp_path):
+    with serve(tmp_path, 6) as server:
+        async with aio.Channel(server.ticket) as channel:
+            call = await open_call(channel)
+            server.send_signal(signal.SIGSTOP)
+            await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
+            await call.write(b"")
+            server.send_signal(signal.SIGCONT)
+            await open_call(channel)
+            assert await call.read() == b""

@@ -75,6 +75,36 @@ def test_the_ticket_of_an_earlier_key_is_explained(connect, quickstart, path):
         connect(str(iroh.EndpointTicket.from_addr(earlier))).unary_unary(GREET)(b"")
 
 
+@pytest.mark.parametrize("channel", [Channel, aio.Channel])
+@pytest.mark.parametrize(
+    ("arguments", "text"),
+    [
+        ({"options": {"grpc.enable_retries": 0}}, "pairs"),
+        ({"options": [("grpc.max_send_message_length", "1")]}, "max_send_message_length"),
+        ({"options": [("grpc.service_config", "[")]}, "JSON"),
+        ({"options": [("grpc.service_config", '{"methodConfig": [{}]}')]}, "blixard proxy"),
+        ({"credentials": grpc.local_channel_credentials()}, "key_file"),
+        ({"relay_ca": "ca.pem"}, "blixard proxy"),
+        ({"relay_token": " "}, "printable"),
+        ({"relay_token": "a\nb"}, "printable"),
+        ({"relay_token_for": {"relay.example": "a"}}, "URLs"),
+        ({"relay_token": "a", "endpoint": object()}, "RelayMap"),
+    ],
+)
+def test_unusable_settings_are_named(quickstart, channel, arguments, text):
+    with pytest.raises((TypeError, ValueError), match=text):
+        channel(quickstart, **arguments)
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_settings_without_effect_are_named(connect, quickstart):
+    channel = connect(quickstart, options=[("grpc.keepalive_time_ms", 1), ("own", object())])
+    with pytest.warns(RuntimeWarning, match="compression"):
+        assert channel.unary_unary(GREET)(b"", compression=grpc.Compression.Gzip)
+    with pytest.warns(RuntimeWarning, match="primary_user_agent"):
+        connect(quickstart, options=[("grpc.primary_user_agent", "a")])
+
+
 def test_invalid_arguments(quickstart):
     for target in "", "localhost:50051", "é" * 32:
         with pytest.raises(ValueError, match="neither a ticket nor"):
@@ -83,8 +113,6 @@ def test_invalid_arguments(quickstart):
         Channel(quickstart[:40])
     with pytest.raises(TypeError, match="not NoneType"):
         Channel(None)
-    with pytest.raises(RuntimeError, match="in a coroutine"):
-        aio.Channel(quickstart)
     for option in "connect_timeout", "ping_timeout", "max_message_bytes", "max_metadata_bytes":
         with pytest.raises(ValueError, match=option):
             Channel(quickstart, **{option: 0})

@@ -165,6 +165,13 @@ def test_only_calls_that_were_not_accepted_are_repeated(fake, channel, shape, fr
     assert len({it.id for it in fake.requests}) == attempts
 
 
+def test_retries_can_be_turned_off(connect, fake):
+    fake.answer(NOT_ACCEPTED)
+    with fails("UNAVAILABLE"):
+        connect(fake.ticket, options=[("grpc.enable_retries", 0)]).unary_unary(GREET)(b"")
+    assert len(fake.requests) == 1
+
+
 def test_draining_keeps_calls_in_flight_and_moves_waiting_ones(fake, unary, in_background):
     fake.hello = b"\x08\x01\x18\x01"
     first = unary.future(b"")

@@ -54,8 +54,14 @@ def test_vectors_of_the_server_are_read():
     assert heads.decode_response(end, LIMITS) == ((), (("rows", "2"),))
 
 
+def test_the_limit_for_details_grows_with_that_for_metadata():
+    head = field(1, 5) + field(6, bytes(48 << 10))
+    assert not heads.decode_status(head, LIMITS).trailers
+    assert heads.decode_status(head, Limits(metadata_bytes=64 << 10)).trailers
+
+
 def test_default_limits_are_those_of_the_page():
-    assert (LIMITS.encoded_bytes, LIMITS.data_frame_bytes) == (10_567_696, 10_567_700)
+    assert (LIMITS.receive.encoded_bytes, LIMITS.data_frame_bytes) == (10_567_696, 10_567_700)
 
 
 @pytest.mark.parametrize(

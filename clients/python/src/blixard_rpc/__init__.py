@@ -5,6 +5,6 @@
 
 from . import aio
 from ._blocking import Channel
-from ._keys import KeyFileError, load_or_create_key
+from ._settings.keys import KeyFileError, load_or_create_key
 
 __all__ = ["Channel", "KeyFileError", "aio", "load_or_create_key"]

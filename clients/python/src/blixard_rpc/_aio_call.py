@@ -1,18 +1,24 @@
 """The objects that asyncio stubs return for calls."""
 
+import abc
 import asyncio
 import contextlib
+import contextvars
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Generator, Iterable
+from functools import partial
 from typing import Any, Self
 
 from grpc import StatusCode, aio
 
-from ._base import BaseChannel, defer
+from ._base import BaseChannel
 from ._call import CallState
-from ._monitor import call_in
+from ._monitor import call_in, defer
 from ._wire.status import StatusError
 
 Requests = Iterable[object] | AsyncIterable[object]
+
+NO_MORE_REQUESTS = "the call takes no more requests"
+USES_ITERATOR = "the requests of this call come from an iterator"
 
 
 class Call(aio.Call):
@@ -21,9 +27,10 @@ class Call(aio.Call):
     def __init__(self, state: CallState, requests: Requests | None, channel: BaseChannel) -> None:
         self._state = state
         self._channel = channel
-        self._loop = loop = channel._client.loop
+        self._loop = asyncio._get_running_loop()
         self._has_iterator = requests is not None
         if requests is not None and not state.done():
+            loop = asyncio.get_event_loop()
             feeder = loop.create_task(_feed(state, requests))
             state.on_done(lambda: call_in(loop, feeder.cancel))
 
@@ -31,7 +38,7 @@ class Call(aio.Call):
         return self._state.cancel()
 
     def cancelled(self) -> bool:
-        return self._state.status.code is StatusCode.CANCELLED
+        return self._state.outcome().code is StatusCode.CANCELLED
 
     def done(self) -> bool:
         return self._state.done()
@@ -40,7 +47,9 @@ class Call(aio.Call):
         return self._state.time_remaining()
 
     def add_done_callback(self, callback: Callable[[Self], None]) -> None:
-        if not self._state.on_done(lambda: defer(self._loop, lambda: callback(self))):
+        run = contextvars.copy_context().run
+        schedule = partial(defer, self._loop or asyncio.get_event_loop(), run, callback, self)
+        if not self._state.on_done(schedule):
             callback(self)
 
     async def initial_metadata(self) -> aio.Metadata:
@@ -49,36 +58,60 @@ class Call(aio.Call):
 
     async def trailing_metadata(self) -> aio.Metadata:
         await self._state.monitor.wait(self.done)
-        return aio.Metadata(*self._state.status.trailers)
+        return aio.Metadata(*self._state.outcome().trailers)
 
     async def code(self) -> StatusCode:
         await self._state.monitor.wait(self.done)
-        return self._state.status.code
+        return self._state.outcome().code
 
     async def details(self) -> str:
         await self._state.monitor.wait(self.done)
-        return self._state.status.message
+        return self._state.outcome().message
+
+    async def debug_error_string(self) -> str:
+        await self._state.monitor.wait(self.done)
+        return self._state.outcome().debug_error_string()
 
     async def wait_for_connection(self) -> None:
-        await self._state.connection_monitor.wait(lambda: self._state.connected or self.done())
+        await self._state.connection_monitor.wait(self._state.has_begun)
         self._raise_if_failed()
 
     async def _wait(self, condition: Callable[[], bool]) -> None:
         """Waits for a condition. Cancelling the waiting task cancels the call."""
         try:
-            await self._state.monitor.wait(condition)
+            await _pause(self._state, condition)
         except asyncio.CancelledError:
             self.cancel()
             raise
 
-    def _raise_if_failed(self) -> None:
-        state, status = self._state, self._state.status
-        if state.cancelled():
-            raise asyncio.CancelledError
-        if state.done() and status.code is not StatusCode.OK:
+    def _raise_if_failed(self, error: type[aio.AioRpcError] = aio.AioRpcError) -> None:
+        state = self._state
+        if state.done() and (status := state.outcome()).code is not StatusCode.OK:
+            if state.cancelled():
+                raise asyncio.CancelledError
             initial = aio.Metadata(*state.initial_metadata or ())
             trailing = aio.Metadata(*status.trailers)
-            raise aio.AioRpcError(status.code, initial, trailing, status.message)
+            raise error(status.code, initial, trailing, status.message, status.debug_error_string())
+
+
+class ResponseIterator(abc.ABC):
+    """Iterates over the results of `read`."""
+
+    @abc.abstractmethod
+    async def read(self) -> Any:
+        """Returns the next response, or `grpc.aio.EOF`."""
+
+    def __aiter__(self) -> AsyncIterator[Any]:
+        return self
+
+    async def __anext__(self) -> Any:
+        if (response := await self.read()) is aio.EOF:
+            raise StopAsyncIteration
+        return response
+
+
+class _LateWriteError(aio.AioRpcError, asyncio.InvalidStateError):
+    """A write to a call that has failed: the error that grpcio raises, with the call's status."""
 
 
 class _SingleResponse(Call):
@@ -88,18 +121,10 @@ class _SingleResponse(Call):
         return self._state.response
 
 
-class _Reader(Call):
+class _Reader(ResponseIterator, Call):
     def __del__(self) -> None:
         if not self.done():
-            defer(self._loop, self._state.cancel)
-
-    def __aiter__(self) -> AsyncIterator[Any]:
-        return self
-
-    async def __anext__(self) -> Any:
-        if (response := await self.read()) is aio.EOF:
-            raise StopAsyncIteration
-        return response
+            defer(self._channel._client.loop, self._state.cancel)
 
     async def read(self) -> Any:
         state = self._state
@@ -114,12 +139,14 @@ class _Reader(Call):
 class _Writer(Call):
     async def write(self, request: object) -> None:
         self._check_no_iterator()
-        self._raise_if_failed()
-        if self.done() or self._state.half_closed:
-            raise asyncio.InvalidStateError("the call takes no more requests")
-        if not self._state.write(request):
-            await self._wait(self._state.writable)
-            self._raise_if_failed()
+        state = self._state
+        if state.done() or state.half_closed:
+            if not state.cancelled():
+                self._raise_if_failed(_LateWriteError)
+            raise asyncio.InvalidStateError(NO_MORE_REQUESTS)
+        has_room = state.write(request)
+        await self._wait(lambda: (has_room and state.connected) or state.writable())
+        self._raise_if_failed(_LateWriteError)
 
     async def done_writing(self) -> None:
         self._check_no_iterator()
@@ -127,7 +154,7 @@ class _Writer(Call):
 
     def _check_no_iterator(self) -> None:
         if self._has_iterator:
-            raise aio.UsageError("the requests of this call come from an iterator")
+            raise aio.UsageError(USES_ITERATOR)
 
 
 class UnaryUnaryCall(_SingleResponse, aio.UnaryUnaryCall[Any, Any]):
@@ -143,20 +170,30 @@ class StreamUnaryCall(_Writer, _SingleResponse, aio.StreamUnaryCall[Any, Any]):
 
     def __del__(self) -> None:
         if not (self.done() or self._has_iterator or self._state.half_closed):
-            defer(self._loop, self._state.cancel)
+            defer(self._channel._client.loop, self._state.cancel)
 
 
 class StreamStreamCall(_Writer, _Reader, aio.StreamStreamCall[Any, Any]):
     """A call with two streams. Dropping the object cancels the call."""
 
 
+async def _pause(state: CallState, condition: Callable[[], bool]) -> None:
+    """Waits for at least one turn of the loop, so that a fast stream cannot starve other tasks."""
+    if condition():
+        await asyncio.sleep(0)
+    await state.monitor.wait(condition)
+
+
 async def _feed(state: CallState, requests: Requests) -> None:
     async def write(request: object) -> bool:
-        if not state.write(request):
-            await state.monitor.wait(state.writable)
+        has_room = state.write(request)
+        await _pause(state, lambda: has_room or state.writable())
         return not state.done()
 
     try:
+        await state.connection_monitor.wait(state.has_begun)
+        if state.done():
+            return
         if isinstance(requests, AsyncIterable):
             async for request in requests:
                 if not await write(request):

@@ -1,27 +1,64 @@
 """The parts of grpcio's interface that are the same with and without asyncio."""
 
-import asyncio
-import contextlib
 import weakref
-from collections.abc import Callable
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 
-import grpc
+import grpc.aio
 
+from ._background import check, obstacle
 from ._call import CallState, Deserializer, Method, Serializer
+from ._credentials import authorize, plugins_of
 from ._link.client import Client
+from ._settings.grpc_options import OptionPairs, check_compression
+from ._settings.options import Options, Settings
 from ._wire.heads import encode_path
 from ._wire.metadata import Metadata, validate
 
 C = TypeVar("C", bound="BaseChannel")
 
 
+class ClosedError(grpc.aio.UsageError, ValueError):
+    """The channel is closed. grpcio raises one base class with asyncio, and the other without."""
+
+
 class BaseChannel:
     """Owns a client, and closes it when no stub and no call refers to the channel any more."""
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        weakref.finalize(self, defer, client.loop, client.begin_closing).atexit = False
+    def __init__(
+        self,
+        target: str,
+        pairs: OptionPairs | None,
+        compression: grpc.Compression | None,
+        options: Options,
+    ) -> None:
+        check_compression(compression)
+        self._settings = Settings(target, pairs, options)
+        self._plugins = plugins_of(options.get("credentials"))
+        self._url = f"https://{self._settings.target.key}"
+        self._is_open = True
+        self._open_client()
+
+    def _open_client(self) -> None:
+        self._client = Client(self._settings)
+        self._finalizer = weakref.finalize(self, self._client.close)
+        self._finalizer.atexit = False
+
+    def _check_open(self) -> None:
+        check(obstacle())
+        if not self._is_open:
+            raise ClosedError("Cannot invoke RPC on closed channel!")
+        if not self._finalizer.alive:
+            # The cycle collector clears weak references before it runs the `__del__` of an owner.
+            self._open_client()
+
+
+class Details(NamedTuple):
+    """The settings of one call."""
+
+    timeout: float | None
+    metadata: Metadata | None
+    credentials: grpc.CallCredentials | None
+    wait_for_ready: bool | None
 
 
 class BaseCallable(Generic[C]):
@@ -31,13 +68,14 @@ class BaseCallable(Generic[C]):
     _streams_responses: ClassVar[bool] = False
 
     def __init__(
-        self, channel: C, path: str, serializer: Serializer, deserializer: Deserializer
+        self, channel: C, path: str | bytes, serializer: Serializer, deserializer: Deserializer
     ) -> None:
         self._channel = channel
+        self._path = path if isinstance(path, str) else path.decode()
         shape = self._streams_requests, self._streams_responses
-        self._method = Method(encode_path(path), serializer, deserializer, *shape)
+        self._method = Method(encode_path(self._path), serializer, deserializer, *shape)
 
-    def _start(
+    def _bind(
         self,
         request: Any = None,
         timeout: float | None = None,
@@ -47,22 +85,21 @@ class BaseCallable(Generic[C]):
         compression: grpc.Compression | None = None,
         *,
         request_iterator: Any = None,
-    ) -> tuple[CallState, Any]:
-        """Starts a call with grpcio's arguments. Also returns its iterator of requests."""
-        if credentials is not None:
-            raise ValueError("call credentials are not supported: pass the token as metadata")
-        client = self._channel._client
-        pairs = validate(metadata) if metadata else []
-        call = CallState(self._method, client.limits, timeout, pairs, bool(wait_for_ready))
+    ) -> tuple[Details, Any]:
+        """Takes grpcio's arguments. Returns the details, and the request or its iterator."""
+        self._channel._check_open()
+        check_compression(compression)
+        details = Details(timeout, metadata, credentials, wait_for_ready)
+        return details, request_iterator if request is None else request
+
+    def _start(self, details: Details, request: Any) -> CallState:
+        channel, client = self._channel, self._channel._client
+        pairs = validate(details.metadata) if details.metadata else []
+        waits = bool(details.wait_for_ready)
+        call = CallState(self._method, client.limits, details.timeout, pairs, waits)
         if not self._streams_requests:
             call.write(request)
-        elif request is not None:
-            request_iterator = request
+        if plugins := channel._plugins + plugins_of(details.credentials):
+            authorize(call, plugins, channel._url + self._path)
         client.start(call)
-        return call, request_iterator
-
-
-def defer(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
-    """Schedules a function for a finalizer, which may run in any thread and under any lock."""
-    with contextlib.suppress(RuntimeError):
-        loop.call_soon_threadsafe(function)
+        return call

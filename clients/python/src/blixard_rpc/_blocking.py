@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+import itertools
+from collections.abc import Callable
 from typing import Any, Self, Unpack
 
 import grpc
 
-from . import _background
+from ._background import CLOSE_SECONDS, check, obstacle, obstacle_to_blocking
 from ._base import BaseCallable, BaseChannel
-from ._blocking_call import Call, submit
+from ._blocking_call import Call
 from ._call import CallState, Deserializer, Serializer
-from ._options import Options, Settings
+from ._settings.grpc_options import OptionPairs
+from ._settings.options import Options
+from ._threads import Callbacks, spawn
 
 
 class Channel(BaseChannel, grpc.Channel):
@@ -24,9 +24,14 @@ class Channel(BaseChannel, grpc.Channel):
 
     Args:
         target: The ticket of the server. A key alone is looked up at the public service of n0.
+        options: grpcio's pairs of name and value, such as `grpc.max_receive_message_length`.
+        compression: Has no effect, and causes a warning.
+        credentials: `grpc.CallCredentials` for all calls.
         key_file: File with the secret key of the client, which is created if it is missing.
             Without a file, each channel has a new key.
         endpoint: An `iroh.Endpoint` from which to dial. The channel does not close it.
+        relay_token: Token for the ticket's relays that have `https://` or are on loopback.
+        relay_token_for: Tokens by the URL of their relay, which are also sent without TLS.
         connect_timeout: Seconds for one attempt to connect; 10 by default.
         ping_timeout: Seconds for the server's answer to a ping; 75 by default.
         max_message_bytes: Limit for a message; 10 MiB by default, at most 1 GiB.
@@ -35,11 +40,18 @@ class Channel(BaseChannel, grpc.Channel):
     Raises:
         ValueError: The target or an option is invalid.
         KeyFileError: The key file cannot be used.
+        RuntimeError: iroh cannot run in this process, such as after a fork or under gevent.
     """
 
-    def __init__(self, target: str, **options: Unpack[Options]) -> None:
-        super().__init__(_background.open_client(Settings(target, options)))
-        self._callbacks = ThreadPoolExecutor(1, "blixard-rpc-callbacks")
+    def __init__(
+        self,
+        target: str,
+        options: OptionPairs | None = None,
+        compression: grpc.Compression | None = None,
+        **settings: Unpack[Options],
+    ) -> None:
+        super().__init__(target, options, compression, settings)
+        self._callbacks = Callbacks()
 
     def __enter__(self) -> Self:
         return self
@@ -49,13 +61,18 @@ class Channel(BaseChannel, grpc.Channel):
 
     def close(self) -> None:
         """Cancels the calls in flight, and closes the connection."""
-        _background.close(self._client)
+        self._is_open, client = False, self._client
+        if not client.closed:
+            client.close()
+            if not obstacle_to_blocking():
+                client.dialer.monitor.block(lambda: client.closed, CLOSE_SECONDS)
 
     def subscribe(
         self, callback: Callable[[grpc.ChannelConnectivity], None], try_to_connect: bool = False
     ) -> None:
         """Reports the current connectivity and each change, in another thread."""
-        dialer, listener = self._client.dialer, partial(submit, self._callbacks, callback)
+        check(obstacle())
+        dialer, listener = self._client.dialer, self._callbacks.wrap(callback)
 
         def add() -> None:
             dialer.listeners[callback] = listener
@@ -107,9 +124,10 @@ class Channel(BaseChannel, grpc.Channel):
 
 class _Callable(BaseCallable[Channel]):
     def _call(self, *args: Any, **kwargs: Any) -> Any:
-        state, requests = self._start(*args, **kwargs)
+        details, request = self._bind(*args, **kwargs)
+        state = self._start(details, request)
         if self._streams_requests:
-            threading.Thread(target=_feed, args=(state, requests), daemon=True).start()
+            spawn(_feed, state, request)
         return Call(state, self._channel, self._channel._callbacks)
 
 
@@ -146,8 +164,11 @@ class _StreamStream(_Callable, grpc.StreamStreamMultiCallable):  # type: ignore[
     __call__ = _Callable._call
 
 
-def _feed(state: CallState, requests: Iterable[object]) -> None:
+def _feed(state: CallState, requests: Any) -> None:
     try:
+        if hasattr(requests, "__next__"):
+            # grpcio does not need `__iter__`.
+            requests = map(next, itertools.repeat(requests))
         for request in requests:
             if not state.write(request):
                 state.monitor.block(state.writable)

@@ -2,14 +2,15 @@
 
 import contextlib
 from collections.abc import Callable
-from concurrent.futures import Executor
 from types import TracebackType
 from typing import Any, Self
 
 import grpc
 
-from ._base import BaseChannel, defer
-from ._call import CallState, logger
+from ._base import BaseChannel
+from ._call import CallState
+from ._monitor import defer
+from ._threads import Callbacks
 from ._wire.status import Entry, StatusError
 
 
@@ -19,7 +20,7 @@ class Call(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg]
     Dropping the object cancels the call.
     """
 
-    def __init__(self, state: CallState, channel: BaseChannel, callbacks: Executor) -> None:
+    def __init__(self, state: CallState, channel: BaseChannel, callbacks: Callbacks) -> None:
         super().__init__()
         self._state = state
         self._channel = channel
@@ -40,30 +41,33 @@ class Call(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg]
 
     def __next__(self) -> Any:
         state = self._state
-        state.monitor.block(state.readable)
-        if state.has_response():
-            with contextlib.suppress(StatusError):
+        while state.block(state.readable) and (not state.done() or state.has_response()):
+            # Another thread may take the message first.
+            with contextlib.suppress(StatusError, IndexError):
                 return state.decode(state.responses.take())
         raise StopIteration if self.code() is grpc.StatusCode.OK else self
 
+    next = __next__
+
     def initial_metadata(self) -> tuple[Entry, ...]:
-        self._state.monitor.block(self._state.has_head)
+        self._state.block(self._state.has_head)
         return self._state.initial_metadata or ()
 
     def trailing_metadata(self) -> tuple[Any, ...]:
-        self._state.monitor.block(self._state.done)
-        return self._state.status.trailers
+        self._state.block(self._state.done)
+        return self._state.outcome().trailers
 
     def code(self) -> grpc.StatusCode:
-        self._state.monitor.block(self._state.done)
-        return self._state.status.code
+        self._state.block(self._state.done)
+        return self._state.outcome().code
 
     def details(self) -> str:
-        self._state.monitor.block(self._state.done)
-        return self._state.status.message
+        self._state.block(self._state.done)
+        return self._state.outcome().message
 
     def debug_error_string(self) -> str:
-        return str(self)
+        self._state.block(self._state.done)
+        return self._state.outcome().debug_error_string()
 
     def time_remaining(self) -> float | None:  # type: ignore[override]
         return self._state.time_remaining()
@@ -88,11 +92,11 @@ class Call(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg]
         return self._state.response
 
     def exception(self, timeout: float | None = None) -> Self | None:
-        if not self._state.monitor.block(self._state.done, timeout):
+        if not self._state.block(self._state.done, timeout):
             raise grpc.FutureTimeoutError
         if self.cancelled():
             raise grpc.FutureCancelledError
-        return None if self._state.status.code is grpc.StatusCode.OK else self
+        return None if self._state.outcome().code is grpc.StatusCode.OK else self
 
     def traceback(self, timeout: float | None = None) -> TracebackType | None:
         with contextlib.suppress(Call):
@@ -100,22 +104,8 @@ class Call(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg]
         return self.__traceback__
 
     def add_callback(self, callback: Callable[[], None]) -> bool:
-        return self._state.on_done(lambda: submit(self._callbacks, callback))
+        return self._state.on_done(self._callbacks.wrap(callback))
 
     def add_done_callback(self, fn: Callable[[Self], None]) -> None:
         if not self.add_callback(lambda: fn(self)):
             fn(self)
-
-
-def submit(executor: Executor, callback: Callable[..., None], *args: object) -> None:
-    """Runs a user's callback outside the event loop, so that it may block and make calls."""
-
-    def run() -> None:
-        try:
-            callback(*args)
-        except Exception:
-            logger.exception("a callback raised an exception")
-
-    # Executors refuse work while the interpreter exits.
-    with contextlib.suppress(RuntimeError):
-        executor.submit(run)

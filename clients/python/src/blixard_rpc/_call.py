@@ -1,5 +1,6 @@
 """The state of a call, which the caller shares with the event loop."""
 
+import contextlib
 import logging
 import threading
 import time
@@ -47,23 +48,26 @@ class CallState:
         self.request = b""
         self.requests = MessageQueue(self.monitor)
         self.half_closed = False
+        self.authorized = True
         self.connected = False
         # Separate, so that the callers who wait for a response are woken only once.
         self.connection_monitor = Monitor()
         self.initial_metadata: tuple[Entry, ...] | None = None
+        self.encoded_response: bytes | None = None
         self.response: Any = None
         self.responses = MessageQueue(self.monitor)
         self.status = _PENDING
         self._aborted = False
         self._deadline = None if timeout is None else time.monotonic() + timeout
         self._callbacks: list[Callable[[], object]] = []
-        self._lock = threading.Lock()
+        # Reentrant, because a finalizer or a signal handler may cancel the call.
+        self._lock = threading.RLock()
 
     def done(self) -> bool:
         return self.status is not _PENDING
 
     def cancelled(self) -> bool:
-        return self.status is _CANCELLED
+        return self.status is CANCELLED
 
     def has_head(self) -> bool:
         return self.initial_metadata is not None or self.done()
@@ -74,11 +78,27 @@ class CallState:
     def readable(self) -> bool:
         return bool(self.responses) or self.done()
 
+    def has_begun(self) -> bool:
+        return self.connected or self.done()
+
     def writable(self) -> bool:
         return not self.requests or self.done()
 
     def time_remaining(self) -> float | None:
         return None if self._deadline is None else max(0.0, self._deadline - time.monotonic())
+
+    def block(self, condition: Callable[[], bool], timeout: float | None = None) -> bool:
+        """Works like `Monitor.block`, for a condition that holds at the end of the call.
+
+        It also enforces the deadline, because a finalizer can hold up the event loop.
+        """
+
+        def holds() -> bool:
+            if self._deadline is not None and time.monotonic() > self._deadline + _OVERDUE_SECONDS:
+                self.finish(EXPIRED)
+            return condition()
+
+        return self.monitor.block(holds, timeout)
 
     def write(self, request: object) -> bool:
         """Adds a request, and returns whether there is room for more. A failure ends the call."""
@@ -86,7 +106,7 @@ class CallState:
             message = self.method.serializer(request) if self.method.serializer else request
             if not isinstance(message, bytes):
                 raise TypeError(f"expected bytes, not {type(message).__name__}")
-            self.limits.check_message(message)
+            self.limits.send.check(message)
         except StatusError as error:
             self.finish(error.status)
         except Exception as error:
@@ -100,6 +120,14 @@ class CallState:
     def half_close(self) -> None:
         self.half_closed = True
         self.monitor.notify()
+
+    def outcome(self) -> Status:
+        """Returns the status, after deserializing a single response in the caller's thread."""
+        if self.status.code is StatusCode.OK and (message := self.encoded_response) is not None:
+            with contextlib.suppress(StatusError):
+                self.response = self.decode(message)
+            self.encoded_response = None
+        return self.status
 
     def decode(self, message: bytes) -> Any:
         """Deserializes a response. A failure ends the call, and raises `StatusError`."""
@@ -120,7 +148,7 @@ class CallState:
             return not self.done()
 
     def cancel(self) -> bool:
-        return self.finish(_CANCELLED)
+        return self.finish(CANCELLED)
 
     def fail_requests(self, error: BaseException) -> None:
         """Ends the call after an exception in the caller's iterator."""
@@ -132,7 +160,7 @@ class CallState:
         with self._lock:
             if self.done():
                 return False
-            self._aborted = status is _CANCELLED
+            self._aborted = status is CANCELLED
             self.status = status
         for callback in self._callbacks:
             callback()
@@ -142,5 +170,10 @@ class CallState:
         return True
 
 
+# Time in which the event loop can end an expired call with a more helpful message.
+_OVERDUE_SECONDS = 0.5
 _PENDING = Status(StatusCode.UNKNOWN, "the call is in flight")
-_CANCELLED = Status(StatusCode.CANCELLED, "the caller cancelled the call")
+# Programs compare the messages of local statuses, so these are the same as in grpcio.
+CANCELLED = Status(StatusCode.CANCELLED, "Locally cancelled by application!")
+EXPIRED = Status(StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+CLOSED = Status(StatusCode.CANCELLED, "Channel closed!")

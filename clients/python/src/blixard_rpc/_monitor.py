@@ -7,6 +7,8 @@ import time
 from collections import deque
 from collections.abc import Callable
 
+from ._background import check, halt_at_exit, obstacle_to_blocking
+
 _QUEUE_BYTES = 256 << 10
 # Empty messages need memory, too.
 _OVERHEAD_BYTES = 64
@@ -43,6 +45,7 @@ class Monitor:
                     await waiter
             finally:
                 self._forget(waiter)
+        halt_at_exit()
 
     def block(self, condition: Callable[[], object], timeout: float | None = None) -> bool:
         """Blocks the thread until the condition holds. Returns `False` after `timeout` seconds."""
@@ -50,6 +53,7 @@ class Monitor:
         while not condition():
             if (remaining := deadline - time.monotonic()) <= 0:
                 return False
+            check(obstacle_to_blocking())
             waiter = threading.Lock()
             waiter.acquire()
             self._waiters.append(waiter)
@@ -59,6 +63,7 @@ class Monitor:
                     waiter.acquire(timeout=min(remaining, 0.5))
             finally:
                 self._forget(waiter)
+        halt_at_exit()
         return True
 
     def _forget(self, waiter: "asyncio.Future[None] | threading.Lock") -> None:
@@ -100,7 +105,13 @@ def call_in(
     """Calls a function in the thread of `loop`: at once if that is the current thread."""
     if asyncio._get_running_loop() is loop:
         function(*args)
-    elif not loop.is_closed():
+    else:
+        defer(loop, function, *args)
+
+
+def defer(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *args: object) -> None:
+    """Schedules a function unless `loop` is closed. It takes no lock, so finalizers may call it."""
+    with contextlib.suppress(RuntimeError):
         loop.call_soon_threadsafe(function, *args)
 
 

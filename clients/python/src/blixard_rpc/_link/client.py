@@ -1,91 +1,82 @@
 """Runs the calls of a channel: deadlines, cancellation and transparent retries."""
 
 import asyncio
-import os
 
 from grpc import StatusCode
 
-from .._call import CallState, logger
-from .._monitor import call_in
-from .._options import Settings
+from .. import _background
+from .._call import CLOSED, EXPIRED, CallState, logger
+from .._monitor import call_in, defer
+from .._settings.options import Settings
 from .._wire.status import Status, StatusError
 from .dialer import Dialer
 from .exchange import exchange
 
 _ATTEMPTS = 3
-_EXPIRED = Status(StatusCode.DEADLINE_EXCEEDED, "the deadline has passed")
-_CLOSED = Status(StatusCode.CANCELLED, "the channel was closed")
 
 
 class Client:
-    """The core of both channels. Only `start` may be called outside the thread of `loop`."""
+    """The core of both channels. Any thread may call its public methods."""
 
-    _process: int | None = None
-
-    def __init__(self, settings: Settings, loop: asyncio.AbstractEventLoop) -> None:
-        Client._process = Client._process or os.getpid()
-        self.loop = loop
+    def __init__(self, settings: Settings) -> None:
+        self.loop = _background.event_loop()
         self.limits = settings.limits
         self.dialer = Dialer(settings)
+        # The monitor of the dialer announces the change.
+        self.closed = False
+        self._attempts = _ATTEMPTS if settings.grpc.retries else 1
         self._calls: dict[CallState, asyncio.Task[None]] = {}
         self._closing: asyncio.Task[None] | None = None
-        self._check_usable()
-
-    @classmethod
-    def is_forked(cls) -> bool:
-        """Returns whether iroh was started in a parent process, whose threads a fork lacks."""
-        return cls._process != os.getpid()
+        _background.closers.add(self._begin_closing)
 
     def start(self, call: CallState) -> None:
-        self._check_usable()
-        call_in(self.loop, self._start, call)
+        defer(self.loop, self._start, call)
 
-    async def close(self, grace: float | None = None) -> None:
-        await asyncio.shield(self.begin_closing(grace))
+    def close(self, grace: float | None = None) -> None:
+        """Begins to close. Calls in flight are cancelled after `grace` seconds."""
+        defer(self.loop, self._begin_closing, grace)
 
-    def begin_closing(self, grace: float | None = None) -> asyncio.Task[None]:
+    def _begin_closing(self, grace: float | None = None) -> asyncio.Task[None]:
         if self._closing is None:
             self._closing = self.loop.create_task(self._close(grace))
         elif not grace:
             for call in self._calls:
-                call.finish(_CLOSED)
+                call.finish(CLOSED)
         return self._closing
-
-    def _check_usable(self) -> None:
-        if self.is_forked():
-            raise RuntimeError(
-                "iroh does not survive a fork: create the first channel after the fork, "
-                "or use the start method 'spawn'"
-            )
-        if self._closing or self.loop.is_closed():
-            raise ValueError("the channel or its event loop is closed")
 
     async def _close(self, grace: float | None) -> None:
         if grace and self._calls:
             await asyncio.wait(self._calls.values(), timeout=grace)
         for call in self._calls:
-            call.finish(_CLOSED)
+            call.finish(CLOSED)
         if self._calls:
             await asyncio.wait(self._calls.values())
-        await self.dialer.close()
+        try:
+            await self.dialer.close()
+        finally:
+            _background.closers.discard(self._begin_closing)
+            self.closed = True
+            self.dialer.monitor.notify()
 
     def _start(self, call: CallState) -> None:
         timeout = call.time_remaining()
         if self._closing or timeout == 0:
-            call.finish(_CLOSED if self._closing else _EXPIRED)
+            call.finish(CLOSED if self._closing else EXPIRED)
         if not call.on_done(lambda: call_in(self.loop, self._interrupt, call)):
             return
-        timer = self.loop.call_later(timeout, call.finish, _EXPIRED) if timeout else None
+        timer = self.loop.call_later(timeout, self._expire, call) if timeout else None
 
         def clean_up(_: object) -> None:
             del self._calls[call]
-            # The loop cancels all tasks when it shuts down.
-            call.finish(_CLOSED)
             if timer:
                 timer.cancel()
 
         task = self._calls[call] = self.loop.create_task(self._run(call))
         task.add_done_callback(clean_up)
+
+    def _expire(self, call: CallState) -> None:
+        advice = "" if call.connected else self.dialer.endpoint.relay_advice()
+        call.finish(EXPIRED._replace(message=EXPIRED.message + advice))
 
     def _interrupt(self, call: CallState) -> None:
         if (task := self._calls.get(call)) and task is not asyncio.current_task():
@@ -93,7 +84,8 @@ class Client:
 
     async def _run(self, call: CallState) -> None:
         try:
-            for _ in range(_ATTEMPTS):
+            await call.connection_monitor.wait(lambda: call.authorized)
+            for _ in range(self._attempts):
                 connection = await self.dialer.connection(call.wait_for_ready)
                 try:
                     call.connected = True
@@ -108,7 +100,8 @@ class Client:
         except Exception as error:
             logger.exception("a call failed unexpectedly")
             status = Status(StatusCode.INTERNAL, repr(error))
-        call.finish(status)
+        # The answer can overtake the timer within one turn of the loop.
+        call.finish(EXPIRED if call.time_remaining() == 0 else status)
 
 
 def _may_retry(call: CallState, status: Status) -> bool:

@@ -5,19 +5,15 @@ import random
 import time
 from collections.abc import Callable
 
-import iroh
 from grpc import ChannelConnectivity as State
 from grpc import StatusCode
 
 from .._monitor import Monitor
-from .._options import Settings
+from .._settings.options import Settings
 from .._wire.status import Refused, Status, StatusError, Unavailable
 from . import fast_copy
 from .connection import Connection
-from .quic import ALPN, Quic, acquire, guarded
-
-_MIN_BACKOFF_SECONDS = 0.05
-_MAX_BACKOFF_SECONDS = 2.0
+from .endpoint import Endpoint
 
 
 class Dialer:
@@ -29,7 +25,7 @@ class Dialer:
         self.monitor = Monitor()
         self.listeners: dict[object, Callable[[State], None]] = {}
         self._settings = settings
-        self._endpoint = settings.endpoint
+        self.endpoint = Endpoint(settings)
         self._current: Connection | None = None
         self._connections: set[Connection] = set()
         self._attempt: asyncio.Task[Status | None] | None = None
@@ -64,11 +60,7 @@ class Dialer:
         for connection in list(self._connections):
             connection.close()
             await asyncio.wait([connection.task])
-        try:
-            if self._endpoint and not self._settings.endpoint:
-                await guarded(self._endpoint.close())
-        finally:
-            self._endpoint = None
+        await self.endpoint.close()
 
     def _dial(self) -> asyncio.Task[Status | None]:
         if self._attempt is None:
@@ -85,6 +77,7 @@ class Dialer:
                 self._current = await self._open()
         except TimeoutError:
             why = f"no answer within {self._settings.connect_timeout:g} s"
+            why += self.endpoint.relay_advice()
         except Refused as error:
             code, why = error.status.code, str(error)
         except Exception as error:
@@ -99,16 +92,15 @@ class Dialer:
             return None
         finally:
             self._attempt = None
-        self._backoff = min(2 * self._backoff + _MIN_BACKOFF_SECONDS, _MAX_BACKOFF_SECONDS)
+        options = self._settings.grpc
+        self._backoff = min(2 * self._backoff + options.min_backoff, options.max_backoff)
         self._retry_at = time.monotonic() + self._backoff * random.uniform(0.8, 1.2)
         self._set_state(State.TRANSIENT_FAILURE)
         self._redial()
-        return Status(code, f"cannot connect to {self._settings.address.id().fmt_short()}: {why}")
+        return Status(code, f"cannot connect to {self._settings.target.key.fmt_short()}: {why}")
 
     async def _open(self) -> Connection:
-        if self._endpoint is None:
-            self._endpoint = await acquire(iroh.Endpoint.bind(_endpoint_options(self._settings)))
-        quic = Quic(await acquire(self._endpoint.connect(self._settings.address, ALPN)))
+        quic = await self.endpoint.connect()
         connection = Connection(quic, self._settings.ping_timeout, self._on_retired)
         self._connections.add(connection)
         connection.task.add_done_callback(lambda _: self._connections.discard(connection))
@@ -135,17 +127,5 @@ class Dialer:
         if self.state not in (state, State.SHUTDOWN):
             self.state = state
             self.monitor.notify()
-            for listener in self.listeners.values():
+            for listener in self.listeners.copy().values():
                 listener(state)
-
-
-def _endpoint_options(settings: Settings) -> iroh.EndpointOptions:
-    """Selects the public services of n0 only for a target without addresses and relays."""
-    key = settings.key.to_bytes() if settings.key else None
-    if relay := settings.address.relay_url():
-        relays = iroh.RelayMode.custom_from_urls([relay])
-    elif settings.address.direct_addresses():
-        relays = iroh.RelayMode.disabled()
-    else:
-        return iroh.EndpointOptions(preset=iroh.preset_n0(), secret_key=key)
-    return iroh.EndpointOptions(preset=iroh.preset_minimal(), secret_key=key, relay_mode=relays)

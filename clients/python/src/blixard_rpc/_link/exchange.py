@@ -56,8 +56,8 @@ async def _on_lane(connection: Connection, call: CallState, id: bytes, payload: 
     head, at = read_prefixed(frame.payload, 0)
     call.initial_metadata, trailers = heads.decode_response(head, call.limits)
     message = frame.payload[at:]
-    call.limits.check_message(message)
-    call.response = call.decode(message)
+    call.limits.receive.check(message)
+    call.encoded_response = message
     return Status(StatusCode.OK, "", trailers)
 
 
@@ -109,7 +109,7 @@ async def _receive(call: CallState, stream: Stream, first: Frame) -> Status:
     single, has_room = None, True
     while (frame := await stream.read(call.limits)).kind == Kind.STREAM_DATA:
         for message in frames.decode_messages(frame.payload):
-            call.limits.check_message(message)
+            call.limits.receive.check(message)
             if call.method.streams_responses:
                 if not has_room:
                     await call.monitor.wait(lambda: not call.responses)
@@ -127,5 +127,5 @@ async def _receive(call: CallState, stream: Stream, first: Frame) -> Status:
     if not call.method.streams_responses:
         if single is None:
             raise StatusError(StatusCode.UNIMPLEMENTED, "the server sent no response")
-        call.response = call.decode(single)
+        call.encoded_response = single
     return Status(StatusCode.OK, "", trailers)

@@ -126,6 +126,8 @@ class Quic:
         number = int(code[1] or code[2]) if code else 0
         if 1 <= number - _REFUSED <= 16:
             return Refused(number - _REFUSED, f"the server has refused the connection: {reason}")
+        if reason == "timed out":
+            reason += "; the `iroh` package tolerates 30 s of silence, and `blixard proxy` more"
         never_begun = number in _NEVER_BEGUN
         return Unavailable(f"the connection has ended: {reason}", not_accepted=never_begun)
 

@@ -67,7 +67,7 @@ def decode_header(header: bytes, limits: Limits | None) -> tuple[int, bytes, int
         if limits is None:
             raise Malformed("a frame above 64 KiB")
         if kind == Kind.STREAM_DATA:
-            limit, option = limits.data_frame_bytes, "max_message_bytes"
+            limit, option = limits.data_frame_bytes, limits.receive.option
         else:
             limit, option = limits.head_frame_bytes, "max_metadata_bytes"
         if size > limit:

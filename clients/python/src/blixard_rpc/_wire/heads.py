@@ -8,7 +8,7 @@ from grpc import StatusCode
 from . import metadata
 from .fields import Fields, field
 from .frames import VERSION
-from .limits import DETAILS_BYTES, METADATA_BYTES, PATH_BYTES, SERVICES, Limits
+from .limits import METADATA_BYTES, PATH_BYTES, SERVICES, Limits
 from .status import Entry, Malformed, Status, TooLarge
 
 _CODES = {code.value[0]: code for code in StatusCode}
@@ -77,7 +77,7 @@ def decode_status(payload: bytes, limits: Limits) -> Status:
 
     # A `Detail` has the encoding of the `Any` in a `google.rpc.Status`.
     details = head.single(6) or b"".join(field(3, detail) for detail in head.repeated(4))
-    if 0 < len(details) <= DETAILS_BYTES:
+    if 0 < len(details) <= limits.details_bytes:
         if not head.single(6):
             details = field(1, code.value[0]) + field(2, message.encode()) + details
         trailers += (Entry("grpc-status-details-bin", details),)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from .fields import Fields, field
 from .status import Entry, Malformed, TooLarge
 
-Metadata = Iterable[tuple[str, str | bytes]]
+Metadata = Iterable[tuple[str | bytes, str | bytes]]
 Pairs = list[tuple[bytes, bytes]]
 
 _KEY = re.compile(rb"[a-z0-9_.-]+")
@@ -15,6 +15,8 @@ _RESERVED = re.compile(
     rb"connection|content-length|content-type|host|keep-alive|proxy-connection|te"
     rb"|transfer-encoding|upgrade|user-agent"
 )
+# grpcio replaces these entries with its own, so the caller's values never reach a server.
+_OVERWRITTEN = (b"content-type", b"te", b"user-agent")
 
 
 def validate(metadata: Metadata) -> Pairs:
@@ -22,10 +24,12 @@ def validate(metadata: Metadata) -> Pairs:
     pairs = []
     for entry in metadata:
         match entry:
-            case (str(key), str(value) | bytes(value)):
-                pair = key.encode(), value.encode() if isinstance(value, str) else value
+            case (str(key) | bytes(key), str(value) | bytes(value)):
+                pair = _to_bytes(key), _to_bytes(value)
             case _:
                 raise TypeError("metadata must be a sequence of pairs: (str, str or bytes)")
+        if pair[0] in _OVERWRITTEN:
+            continue
         if mistake := _mistake(*pair):
             raise ValueError(f"invalid metadata {key!r}: {mistake}")
         pairs.append(pair)
@@ -46,6 +50,10 @@ def decode(entries: list[bytes], limit_bytes: int) -> tuple[Entry, ...]:
         Entry(key.decode(), value if key.endswith(b"-bin") else value.decode())
         for key, value in pairs
     )
+
+
+def _to_bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else text
 
 
 def _mistake(key: bytes, value: bytes) -> str | None:

@@ -20,6 +20,9 @@ class Status(NamedTuple):
     trailers: tuple[Entry, ...] = ()
     not_accepted: bool = False
 
+    def debug_error_string(self) -> str:
+        return "" if self.code is StatusCode.OK else f"{self.code.name}:{self.message}"
+
 
 class StatusError(Exception):
     """Ends a call. The channels convert it to a `grpc.RpcError`."""

@@ -1,12 +1,20 @@
-"""The target and the settings of a channel."""
+"""The settings of a channel."""
 
 import os
+from collections.abc import Mapping
 from typing import TypedDict
 
+import grpc
 import iroh
 
-from ._keys import load_or_create_key
-from ._wire.limits import MESSAGE_BYTES, METADATA_BYTES, Limits
+from .._wire.limits import MESSAGE_BYTES, Limits
+from .grpc_options import GrpcOptions, OptionPairs
+from .keys import load_or_create_key
+from .target import parse_target
+from .tokens import Tokens
+
+# Settings of the Rust client for which the `iroh` package has no interface.
+_ONLY_IN_RUST = {"relay_ca", "relay_only", "public_dns", "max_silence", "congestion"}
 
 
 class Options(TypedDict, total=False):
@@ -14,6 +22,9 @@ class Options(TypedDict, total=False):
 
     key_file: str | os.PathLike[str] | None
     endpoint: iroh.Endpoint | None
+    credentials: grpc.CallCredentials | None
+    relay_token: str | None
+    relay_token_for: Mapping[str, str] | None
     connect_timeout: float
     ping_timeout: float
     max_message_bytes: int
@@ -23,36 +34,29 @@ class Options(TypedDict, total=False):
 class Settings:
     """Validated options, with their defaults."""
 
-    def __init__(self, target: str, options: Options) -> None:
+    def __init__(self, target: str, pairs: OptionPairs | None, options: Options) -> None:
+        if missing := options.keys() & _ONLY_IN_RUST:
+            raise TypeError(f"the `iroh` package lacks {min(missing)}: use `blixard proxy`")
         if unknown := options.keys() - Options.__optional_keys__:
             known = ", ".join(Options.__annotations__)
             raise TypeError(f"unknown option {min(unknown)!r}; a channel takes {known}")
-        self.address = _parse_target(target)
+        self.target = parse_target(target)
+        self.grpc = GrpcOptions(pairs)
         self.connect_timeout = options.get("connect_timeout", 10.0)
         self.ping_timeout = options.get("ping_timeout", 75.0)
         if not (self.connect_timeout > 0 and self.ping_timeout > 0):
             raise ValueError("connect_timeout and ping_timeout must be positive")
         self.limits = Limits(
             options.get("max_message_bytes", MESSAGE_BYTES),
-            options.get("max_metadata_bytes", METADATA_BYTES),
+            options.get("max_metadata_bytes", self.grpc.metadata_bytes),
+            self.grpc.send_bytes,
+            self.grpc.receive_bytes,
         )
         self.endpoint = options.get("endpoint")
+        self.tokens = Tokens(options.get("relay_token"), options.get("relay_token_for") or {})
+        if self.tokens and self.endpoint is not None:
+            raise ValueError("an endpoint has its own relays: set the tokens in its RelayMap")
         key_file = options.get("key_file")
         if key_file is not None and self.endpoint is not None:
             raise ValueError("an endpoint has its own key: pass either key_file or endpoint")
         self.key = None if key_file is None else load_or_create_key(key_file)
-
-
-def _parse_target(target: str) -> iroh.EndpointAddr:
-    if not isinstance(target, str):
-        raise TypeError(f"the target must be a ticket or a key as str, not {type(target).__name__}")
-    text = target.lstrip("\ufeff").strip().lower()
-    try:
-        if text.startswith("endpoint"):
-            return iroh.EndpointTicket.from_string(text).endpoint_addr()
-        return iroh.EndpointAddr(iroh.EndpointId.from_string(text), None, [])
-    except iroh.IrohError:
-        why = "is neither a ticket nor the key of a server"
-        if text.startswith("endpoint"):
-            why = "is an incomplete or damaged ticket; copy it again"
-        raise ValueError(f"{target!r} {why}") from None

@@ -1,0 +1,1 @@
+"""The arguments of a channel, parsed and validated."""
