@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import queue
 import threading
+import time
 
 import grpc
 import pytest
@@ -126,11 +127,12 @@ async def test_use_after_the_end(library):
         await channel.channel_ready()
 
 
-async def test_streams_let_other_tasks_run(library):
+async def test_busy_users_of_a_stream_let_other_tasks_run(library):
     async with library.aio() as channel:
         call = ProbeStub(channel).Chat()
         for step in [lambda: call.write(Note())] * 20 + [call.read] * 20:
             ran = asyncio.Event()
             asyncio.get_running_loop().call_soon(ran.set)
+            time.sleep(0.002)
             await step()
             assert ran.is_set()

@@ -4,6 +4,7 @@ import abc
 import asyncio
 import contextlib
 import contextvars
+import time
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Generator, Iterable
 from functools import partial
 from typing import Any, Self
@@ -19,6 +20,7 @@ Requests = Iterable[object] | AsyncIterable[object]
 
 NO_MORE_REQUESTS = "the call takes no more requests"
 USES_ITERATOR = "the requests of this call come from an iterator"
+_TURN_SECONDS = 0.001
 
 
 class Call(aio.Call):
@@ -26,6 +28,7 @@ class Call(aio.Call):
 
     def __init__(self, state: CallState, requests: Requests | None, channel: BaseChannel) -> None:
         self._state = state
+        self._pacer = _Pacer(state)
         self._channel = channel
         self._loop = asyncio._get_running_loop()
         self._has_iterator = requests is not None
@@ -79,7 +82,7 @@ class Call(aio.Call):
     async def _wait(self, condition: Callable[[], bool]) -> None:
         """Waits for a condition. Cancelling the waiting task cancels the call."""
         try:
-            await _pause(self._state, condition)
+            await self._pacer.wait(condition)
         except asyncio.CancelledError:
             self.cancel()
             raise
@@ -177,17 +180,28 @@ class StreamStreamCall(_Writer, _Reader, aio.StreamStreamCall[Any, Any]):
     """A call with two streams. Dropping the object cancels the call."""
 
 
-async def _pause(state: CallState, condition: Callable[[], bool]) -> None:
-    """Waits for at least one turn of the loop, so that a fast stream cannot starve other tasks."""
-    if condition():
-        await asyncio.sleep(0)
-    await state.monitor.wait(condition)
+class _Pacer:
+    """Waits for a call. A stream that is always ready still lets other tasks run."""
+
+    def __init__(self, state: CallState) -> None:
+        self._monitor = state.monitor
+        self._turn_end = 0.0
+
+    async def wait(self, condition: Callable[[], bool]) -> None:
+        if condition():
+            if time.monotonic() < self._turn_end:
+                return
+            await asyncio.sleep(0)
+        await self._monitor.wait(condition)
+        self._turn_end = time.monotonic() + _TURN_SECONDS
 
 
 async def _feed(state: CallState, requests: Requests) -> None:
+    pacer = _Pacer(state)
+
     async def write(request: object) -> bool:
         has_room = state.write(request)
-        await _pause(state, lambda: has_room or state.writable())
+        await pacer.wait(lambda: has_room or state.writable())
         return not state.done()
 
     try:

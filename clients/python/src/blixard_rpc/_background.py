@@ -42,6 +42,10 @@ def event_loop() -> asyncio.AbstractEventLoop:
         return _loop
 
 
+def is_current() -> bool:
+    return _loop is not None and asyncio._get_running_loop() is _loop
+
+
 def obstacle() -> str | None:
     """Returns the reason why this process cannot make calls."""
     if _process not in (None, os.getpid()):
@@ -66,7 +70,7 @@ def obstacle_to_blocking() -> str | None:
     while frame.f_back:
         frame = frame.f_back
     # The cycle collector runs finalizers in any thread. iroh's threads enter through its bindings.
-    if _is_current() or frame.f_globals is vars(iroh_ffi):
+    if is_current() or frame.f_globals is vars(iroh_ffi):
         return "a finalizer cannot wait for a call in a thread of iroh: call from another thread"
     return obstacle()
 
@@ -82,7 +86,7 @@ def halt_at_exit() -> None:
     Otherwise the thread would report cancelled calls. The interpreter aborts if it stops a thread
     in the middle of such output.
     """
-    while _exiting_thread and _exiting_thread != threading.get_native_id() and not _is_current():
+    while _exiting_thread and _exiting_thread != threading.get_native_id() and not is_current():
         time.sleep(CLOSE_SECONDS)
 
 
@@ -116,11 +120,7 @@ async def _close_all() -> None:
     await asyncio.gather(*(close() for close in closers.copy()))
 
 
-def _is_current() -> bool:
-    return _loop is not None and asyncio._get_running_loop() is _loop
-
-
 def _exempt_from_global_loop(loop: asyncio.AbstractEventLoop) -> None:
     """Keeps `uniffi_set_event_loop` from diverting this thread's results (uniffi-rs#2961)."""
     if select := getattr(iroh_ffi, "_uniffi_get_event_loop", None):
-        iroh_ffi._uniffi_get_event_loop = lambda: loop if _is_current() else select()
+        iroh_ffi._uniffi_get_event_loop = lambda: loop if is_current() else select()

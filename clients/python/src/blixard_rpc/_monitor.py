@@ -7,7 +7,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 
-from ._background import check, halt_at_exit, obstacle_to_blocking
+from ._background import check, halt_at_exit, is_current, obstacle_to_blocking
 
 _QUEUE_BYTES = 256 << 10
 # Empty messages need memory, too.
@@ -31,7 +31,7 @@ class Monitor:
             except IndexError:
                 return
             if isinstance(waiter, asyncio.Future):
-                call_in(waiter.get_loop(), _wake, waiter)
+                _wake(waiter)
             else:
                 waiter.release()
 
@@ -116,5 +116,21 @@ def defer(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *arg
 
 
 def _wake(waiter: asyncio.Future[None]) -> None:
-    if not waiter.done():
-        waiter.set_result(None)
+    """Wakes a task. iroh's thread does so once per turn, because switching threads is expensive."""
+    loop, current = waiter.get_loop(), asyncio._get_running_loop()
+    if current and current is not loop and is_current():
+        if loop not in _batches:
+            _batches[loop] = []
+            current.call_soon(lambda: defer(loop, _resolve, *_batches.pop(loop)))
+        _batches[loop].append(waiter)
+    else:
+        call_in(loop, _resolve, waiter)
+
+
+def _resolve(*waiters: asyncio.Future[None]) -> None:
+    for waiter in waiters:
+        if not waiter.done():
+            waiter.set_result(None)
+
+
+_batches: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
