@@ -11,7 +11,7 @@ from fake import END, RESPONSE, frame
 from probe import Note, ProbeStub
 from support import ECHO, GREET, PATIENCE, fails
 
-from blixard_rpc import aio
+from blixard_rpc import _background, aio
 
 every_shape = pytest.mark.parametrize("shape", ["Unary", "Download", "Upload", "Chat"])
 
@@ -26,6 +26,11 @@ def start(channel, shape, note, **options):
 
     request = notes() if shape in ("Upload", "Chat") else note
     return getattr(ProbeStub(channel), shape)(request, **options)
+
+
+def in_step_with_iroh(work):
+    """Runs a coroutine on the loop of iroh, where it can act between any two turns."""
+    return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, _background.event_loop()))
 
 
 async def responses(call):
@@ -138,11 +143,16 @@ async def test_early_cancellations_do_not_use_up_the_streams(fake):
     async with connect(fake.ticket) as channel:
         await channel.channel_ready()
         echo = channel.stream_stream(ECHO)
-        # The server allows 100 streams.
-        for _ in range(300):
-            call = echo()
-            await asyncio.sleep(0)
-            call.cancel()
+
+        async def cancel_early():
+            # The server allows 100 streams.
+            for steps in [1, 2, 3] * 150:
+                call = echo()
+                for _ in range(steps):
+                    await asyncio.sleep(0)
+                call.cancel()
+
+        await in_step_with_iroh(cancel_early())
         assert await responses(echo([], timeout=PATIENCE)) == []
 
 
@@ -159,7 +169,7 @@ async def test_the_cycle_collector_finds_no_streams_or_connections(quickstart):
     gc.collect()
     gc.set_debug(gc.DEBUG_SAVEALL)
     try:
-        await use()
+        await in_step_with_iroh(use())
         gc.collect()
         found = {type(it) for it in gc.garbage}
     finally:
