@@ -11,8 +11,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         "rpc/src/link/lane/shared_pump.rs",
         "rpc/src/observe/log_limiter.rs",
         "rpc/src/admission/places.rs",
-        "rpc/src/transport/grpc/client/handover.rs",
-        "rpc/src/transport/grpc/http2/wake_filter.rs",
         "rpc/src/transport/grpc/server/unsent.rs",
         "services/src/auth/changes.rs",
     ] {

@@ -356,6 +356,14 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
         self.send(request).right_future()
     }
 
+    // Builds the large future in its box, without the copy into an `Either`.
+    fn dispatch_boxed(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
+        if request.is_oneway() || self.deliveries.is_closed() {
+            return Box::pin(self.dispatch(request));
+        }
+        Box::pin(self.send(request))
+    }
+
     fn destination(&self) -> Option<Destination> {
         Some(self.target.destination.clone())
     }

@@ -21,7 +21,6 @@ macro_rules! checked {
     };
 }
 
-mod grpc;
 mod lane;
 mod stand_ins;
 mod waiting;
@@ -30,11 +29,15 @@ use shuttle::{
     Config, Runner,
     scheduler::{PctScheduler, RandomScheduler},
 };
-use stand_ins::{call, dispatch, link, method, status, transport, wire};
+use stand_ins::{link, status};
 
-/// The clock of the product on an operating system.
+/// The platform of the product, with several workers.
 mod platform {
     pub(crate) use tokio::time::Instant;
+
+    pub(crate) fn wake_last(task: &std::task::Waker) {
+        task.wake_by_ref();
+    }
 }
 
 /// The standard library, with the synchronization of shuttle.

@@ -127,7 +127,7 @@ pub(crate) fn encode_request(
     options: &Arc<MessageOptions>,
     origin: &Origin,
 ) -> Result<(http::Request<Outbound>, PendingCall)> {
-    let (head, pending) = encode_head(&request, options, origin)?;
+    let (head, pending) = head(&request, options, origin).map_err(Status::with_not_accepted)?;
     let encoding = options.encoding(&request);
     let Request {
         method,
@@ -140,19 +140,6 @@ pub(crate) fn encode_request(
         .with_compression(compression)
         .with_sizes(sizes);
     Ok((head.map(|()| body), pending))
-}
-
-/// Creates the head of the HTTP request of a call.
-///
-/// # Errors
-/// The same as for [`encode_request`].
-#[inline]
-pub(crate) fn encode_head(
-    request: &Request,
-    options: &Arc<MessageOptions>,
-    origin: &Origin,
-) -> Result<(http::Request<()>, PendingCall)> {
-    head(request, options, origin).map_err(Status::with_not_accepted)
 }
 
 fn head(

@@ -23,7 +23,6 @@ use tokio::{
 use super::{
     call::{MessageOptions, Origin},
     confirm::Confirmed,
-    handover::{Handover, Runner},
     streams::Streams,
 };
 use crate::platform::{self, Handle};
@@ -41,7 +40,7 @@ use crate::{
         config::KeepAlive,
         http2::{
             ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, ReceiveBuffer,
-            SilenceMonitor, WakeFilter, Windows, client_builder,
+            SilenceMonitor, Windows, client_builder,
         },
         socket::Tcp,
     },
@@ -70,7 +69,7 @@ pub(crate) struct Settings {
 
 struct Inner {
     streams: Streams,
-    handover: Arc<Handover>,
+
     /// Limits the calls in flight to the number that the server accepts at once. Calls wait here rather than in `h2`, which has no
     /// priorities.
     places: Arc<Places>,
@@ -133,11 +132,11 @@ impl GrpcConnection {
             options,
             runtime: Handle::current(),
         };
-        let handover = Arc::default();
+
         platform::spawn(drive(
             connection,
             Monitor {
-                runner: Some(Runner::new(streams.clone(), &handover)),
+                send: Some(streams.send.clone()),
                 receive_buffer,
                 max_calls,
                 places: Arc::clone(&places),
@@ -149,7 +148,6 @@ impl GrpcConnection {
         ));
         Ok(Self(Arc::new(Inner {
             streams,
-            handover,
             places,
             oneway: Arc::default(),
             confirmed: Confirmed::default(),
@@ -192,18 +190,10 @@ impl GrpcConnection {
             let inner = &self.0;
             let place = self.place(WaitingCall::of(&request)).await?;
             let head = (request.method.clone(), request.metadata.clone());
-            let status = {
-                let result = if Handover::takes(&request, &inner.streams) {
-                    let _place = place;
-                    inner.handover.call(request, &inner.streams).await
-                } else {
-                    // Boxed, so that the future of small calls stays small.
-                    Box::pin(inner.streams.call(request, place)).await
-                };
-                match result {
-                    Err(status) if status.is_unconfirmed() => status,
-                    result => return result,
-                }
+            // Boxed, so that the futures of pools and layers stay small.
+            let status = match Box::pin(inner.streams.call(request, place)).await {
+                Err(status) if status.is_unconfirmed() => status,
+                result => return result,
             };
             let mut status = Box::pin(
                 inner
@@ -420,9 +410,9 @@ fn explained(error: Error, origin: &Origin) -> Error {
 
 /// State that the connection's task polls together with the connection.
 struct Monitor {
-    /// Runs small calls, and detects that the connection accepts no new calls. `None` after that, or when the last clone of the connection
+    /// Detects that the connection accepts no new calls. `None` after that, or when the last clone of the connection
     /// was dropped.
-    runner: Option<Runner>,
+    send: Option<h2::client::SendRequest<Bytes>>,
     receive_buffer: Arc<ReceiveBuffer>,
     /// Number of calls that the server accepts at once.
     max_calls: usize,
@@ -442,17 +432,17 @@ impl Drop for Monitor {
 
 impl Monitor {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        if self.runner.is_some() && Pin::new(&mut self.handles_dropped).poll(cx).is_ready() {
-            self.runner = None;
+        if self.send.is_some() && Pin::new(&mut self.handles_dropped).poll(cx).is_ready() {
+            self.send = None;
         }
-        if let Some(runner) = &mut self.runner
-            && let Poll::Ready(Err(error)) = runner.streams.send.poll_ready(cx)
+        if let Some(send) = &mut self.send
+            && let Poll::Ready(Err(error)) = send.poll_ready(cx)
         {
-            self.runner = None;
+            self.send = None;
             self.retire(Phase::Draining, &format!("takes no new calls: {error}"));
         }
-        if let Some(runner) = &self.runner {
-            let max_calls = runner.streams.send.current_max_send_streams();
+        if let Some(send) = &self.send {
+            let max_calls = send.current_max_send_streams();
             if max_calls != self.max_calls {
                 self.max_calls = max_calls;
                 self.places.set_limit(for_most_calls(max_calls));
@@ -488,16 +478,13 @@ where
     let mut connection = pin!(connection);
     let mut windows = Windows::client();
     let mut turn = LastTurn::default();
-    let wakes = WakeFilter::new();
+
     let end = poll_fn(|cx| {
         let in_flight = monitor.places.taken();
         ready!(turn.poll(cx, in_flight, monitor.receive_buffer.traffic()));
-        if let Some(runner) = &mut monitor.runner {
-            runner.begin_turn();
-            runner.step(&wakes);
-        }
+
         loop {
-            let polled = connection.as_mut().poll(&mut wakes.context(cx));
+            let polled = connection.as_mut().poll(cx);
             monitor.receive_buffer.buffer_pending();
             let set = |window_bytes| connection.set_initial_window_size(window_bytes).is_ok();
             windows.fit(&monitor.receive_buffer, cx, set);
@@ -507,7 +494,7 @@ where
                     Err(error) => format!("was lost: {error}"),
                 });
             }
-            let had_runner = monitor.runner.is_some();
+            let had_handle = monitor.send.is_some();
             if let Poll::Ready(status) = monitor.poll(cx) {
                 let _ = monitor
                     .receive_buffer
@@ -517,20 +504,10 @@ where
                 let _ = connection.as_mut().poll(cx);
                 return Poll::Ready(format!("was given up: {}", status.message()));
             }
-            let Some(runner) = &mut monitor.runner else {
-                // The runner may have had the last handle that kept the connection open. Then the next poll closes it.
-                if had_runner {
-                    continue;
-                }
+            // The monitor may have dropped the last handle. Then the next poll closes the connection.
+            if !had_handle || monitor.send.is_some() {
                 return Poll::Pending;
-            };
-            if runner.step(&wakes) {
-                continue;
             }
-            if runner.poll_more(cx).is_ready() {
-                turn.again(cx);
-            }
-            return Poll::Pending;
         }
     })
     .await;

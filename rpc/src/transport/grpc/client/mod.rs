@@ -4,7 +4,7 @@ mod call;
 mod confirm;
 mod connection;
 mod connector;
-mod handover;
+
 mod happy_eyeballs;
 mod hosted;
 mod pins;

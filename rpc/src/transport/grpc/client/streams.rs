@@ -4,7 +4,7 @@ use std::{
     future::poll_fn,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll, Waker, ready},
+    task::{Context, Waker},
 };
 
 use bytes::Bytes;
@@ -15,15 +15,15 @@ use h2::{
 use sync_wrapper::SyncWrapper;
 use tokio::task::AbortHandle;
 
-use super::call::{MessageOptions, Origin, PendingCall, encode_head, encode_request};
+use super::call::{MessageOptions, Origin, PendingCall, encode_request};
 use crate::{
     call::{KeepsSending, Request, Response},
     platform::Handle,
     status::Result,
     transport::grpc::{
-        http2::{Head, Incoming, Pump, ReceiveBuffer, RecvBody},
+        http2::{Head, Pump, ReceiveBuffer, RecvBody},
         protocol::{
-            Outbound, framed,
+            Outbound,
             status::{self, Sent},
         },
     },
@@ -48,18 +48,7 @@ impl Streams {
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
         let keeps_sending = request.extension::<KeepsSending>().is_some();
-        let (mut started, pump) = self.start(request)?;
-        started.keeps_sending = keeps_sending;
-        self.finish(started, pump, guard).await
-    }
-
-    /// Waits for the response to a started call, and runs `pump` meanwhile.
-    pub(super) async fn finish(
-        &self,
-        started: Started,
-        mut pump: Option<Box<Pump<Outbound>>>,
-        guard: impl Send + Unpin + 'static,
-    ) -> Result<Response> {
+        let (started, mut pump) = self.start(request)?;
         let mut response = self.receive_buffer.response(started.response);
         let pumping = &mut pump;
         let head = poll_fn(move |cx| {
@@ -69,7 +58,7 @@ impl Streams {
         let head = self.head(head.await, &started.pending, started.written_before)?;
         let mut guard = Some(guard);
         let mut held = None;
-        if let Some(mut pump) = pump.take_if(|_| started.keeps_sending) {
+        if let Some(mut pump) = pump.take_if(|_| keeps_sending) {
             // The call keeps its place on the connection until both halves have ended.
             let guard = Arc::clone(held.insert(Arc::new(SyncWrapper::new(guard.take()))));
             self.runtime.spawn(async move {
@@ -117,16 +106,6 @@ impl Streams {
         }
     }
 
-    /// Passes a request with one small message to `h2`, without compression.
-    pub(super) fn start_small(&self, request: &Request) -> Result<Started> {
-        let (head, pending) = encode_head(request, &self.options, &self.origin)?;
-        let message = framed(request.body.as_one().map_or(&[], |message| message));
-        let (started, mut stream) = self.open(head, pending)?;
-        // If the stream has ended already, its response contains the error.
-        let _ = stream.send_data(message, true);
-        Ok(started)
-    }
-
     #[inline]
     fn open(
         &self,
@@ -145,21 +124,8 @@ impl Streams {
             pending,
             response,
             written_before,
-            keeps_sending: false,
         };
         Ok((started, stream))
-    }
-
-    /// Polls for the head of the response to a call.
-    #[inline]
-    pub(super) fn poll_head(
-        &self,
-        started: &mut Started,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<http::Response<RecvBody>>> {
-        let head = ready!(Pin::new(&mut started.response).poll(cx));
-        let head = head.map(|head| head.map(Incoming::Direct));
-        Poll::Ready(self.head(head, &started.pending, started.written_before))
     }
 
     #[inline]
@@ -186,12 +152,11 @@ impl Streams {
 }
 
 /// A call whose request was passed to `h2`.
-pub(super) struct Started {
-    pub(super) pending: PendingCall,
+struct Started {
+    pending: PendingCall,
     response: ResponseFuture,
     /// Bytes that the connection had written before the request.
     written_before: usize,
-    keeps_sending: bool,
 }
 
 /// Task that sends the remaining requests of a call. Dropping it stops the task, and `h2` resets the stream.

@@ -11,7 +11,7 @@ mod silence;
 mod stream;
 mod traffic;
 mod turn;
-mod wake_filter;
+
 mod windows;
 
 pub(super) use self::{
@@ -25,11 +25,10 @@ pub(super) use self::{
     stream::{Pump, ReceivedBody, RecvBody},
     traffic::{ClientSocket, lock},
     turn::LastTurn,
-    wake_filter::WakeFilter,
     windows::Windows,
 };
 
-/// Maximum number of requests or responses that a connection creates before it writes them. The
+/// Maximum number of calls that a server starts before it writes their responses. The
 /// peer works on one write while this side creates the next. Larger writes give fewer calls with 64
 /// in flight, and a number that follows the load of the runtime gains nothing between processes.
 pub(super) const CALLS_PER_WRITE: usize = 20;

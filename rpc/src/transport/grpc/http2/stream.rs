@@ -61,7 +61,7 @@ impl ReceivedBody for RecvBody {
             release(stream, &chunk);
             return Some((chunk, trailers));
         }
-        self.put_back([Some(chunk), None]);
+        self.put_back(chunk);
         None
     }
 }
@@ -87,33 +87,10 @@ impl RecvBody {
         }
     }
 
-    /// Takes the body if it has arrived completely, is a single chunk, and `accepts` accepts it. Otherwise the body stays unread.
-    #[inline]
-    pub(crate) fn take_only_chunk(&mut self, accepts: impl FnOnce(&[u8]) -> bool) -> Option<Bytes> {
-        let Incoming::Direct(stream) = &mut self.stream else {
-            return None;
-        };
-        let first = arrived_chunk(stream)?;
-        let mut second = None;
-        if accepts(&first) {
-            // tonic ends its requests with an empty frame.
-            let ends = stream.is_end_stream() || {
-                second = arrived_chunk(stream);
-                second.as_ref().is_some_and(Bytes::is_empty) && stream.is_end_stream()
-            };
-            if ends {
-                release(stream, &first);
-                return Some(first);
-            }
-        }
-        self.put_back([Some(first), second]);
-        None
-    }
-
-    /// Stores chunks that were taken out of `h2` for the reader.
-    fn put_back(&mut self, chunks: [Option<Bytes>; 2]) {
+    /// Stores a chunk that was taken out of `h2` for the reader.
+    fn put_back(&mut self, chunk: Bytes) {
         if let Incoming::Direct(stream) = mem::replace(&mut self.stream, Incoming::Moving) {
-            let chunks = chunks.into_iter().flatten().collect();
+            let chunks = [chunk].into();
             self.stream = Incoming::Buffered(self.receive_buffer.add(stream, chunks, None));
         }
     }

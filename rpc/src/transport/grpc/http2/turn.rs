@@ -27,14 +27,9 @@ impl LastTurn {
         if mem::take(&mut self.has_yielded) || calls <= 1 || is_bulk {
             return Poll::Ready(());
         }
-        self.again(cx);
-        Poll::Pending
-    }
-
-    /// Wakes the task after the other tasks that are ready.
-    pub(crate) fn again(&mut self, cx: &Context<'_>) {
         self.has_yielded = true;
         wake_last(cx.waker());
+        Poll::Pending
     }
 }
 

@@ -29,15 +29,6 @@ pub(crate) fn put_prefix(out: &mut BytesMut, compressed: bool, len_bytes: usize)
     out.extend_from_slice(&[u8::from(compressed), a, b, c, d]);
 }
 
-/// Returns an uncompressed message with its prefix.
-#[inline]
-pub(crate) fn framed(message: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(PREFIX_BYTES + message.len());
-    put_prefix(&mut out, false, message.len());
-    out.extend_from_slice(message);
-    out.freeze()
-}
-
 /// Returns whether `chunk` is exactly one uncompressed message of at most `limit_bytes` bytes, with its prefix.
 #[inline]
 pub(crate) fn is_one_message(chunk: &[u8], limit_bytes: usize) -> bool {

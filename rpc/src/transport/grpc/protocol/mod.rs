@@ -19,7 +19,7 @@ pub use self::{
     status::MAX_DETAILS_HEADER_BYTES,
 };
 pub(super) use self::{
-    frame::{PREFIX_BYTES, framed, is_one_message},
+    frame::{PREFIX_BYTES, is_one_message},
     inbound::{Inbound, Next, Requests, Responses},
     outbound::{COPIED_BYTES, Cancelled, Outbound, Side},
 };

@@ -274,22 +274,6 @@ pub(super) struct Reply<'a> {
 }
 
 impl Reply<'_> {
-    /// Returns the properties of a call without compression.
-    pub(super) const fn plain(
-        method: Method,
-        deadline: Option<Instant>,
-        sizes: SizeLimits,
-    ) -> Self {
-        Self {
-            sizes,
-            method,
-            deadline,
-            encoding: None,
-            compression: None,
-            accepted: None,
-        }
-    }
-
     pub(super) fn with(mut self, answered: Result<Response>) -> http::Response<Outbound> {
         self.encoding = self
             .encoding
@@ -478,15 +462,6 @@ enum ContentType {
     OtherCodec(String),
     /// An HTTP error, with a header that names the accepted value.
     NotGrpc(StatusCode, HeaderName, HeaderValue),
-}
-
-/// Returns whether a request is a gRPC call whose responses are not compressed.
-#[inline]
-pub(super) fn is_plain_grpc<B>(request: &http::Request<B>, options: &MessageOptions) -> bool {
-    let block = request.headers();
-    let accepted = headers::find(block, &GRPC_ACCEPT_ENCODING);
-    matches!(content_type(request.method(), block), ContentType::Grpc)
-        && options.response_encoding(accepted).is_none()
 }
 
 fn content_type(method: &HttpMethod, block: &HeaderMap) -> ContentType {

@@ -1,4 +1,4 @@
-//! Serves HTTP/2 connections: accepts their calls, drains and closes them. The modules `unary` and `respond` run the calls.
+//! Serves HTTP/2 connections: accepts their calls, drains and closes them. The module `respond` runs the calls.
 
 use std::{
     collections::VecDeque,
@@ -18,6 +18,7 @@ use h2::{
     Reason,
     server::{Connection, SendResponse},
 };
+use http::header::CONTENT_TYPE;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::oneshot,
@@ -31,7 +32,6 @@ use super::{
     respond::serve_call,
     shutdown::{ConnectionShutdown, NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
-    unary::Unary,
 };
 use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
@@ -39,8 +39,9 @@ use crate::{
     transport::grpc::{
         http2::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
-            ReceivedBody as _, RecvBody, SilenceMonitor, WakeFilter, Windows, server_builder,
+            ReceivedBody as _, RecvBody, SilenceMonitor, Windows, server_builder,
         },
+        protocol::headers::{find, is_grpc},
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, Tcp, linger},
     },
 };
@@ -140,7 +141,7 @@ where
     let mut closes_idle = false;
     let mut windows = Windows::server(shared.config.max_calls_per_connection);
     let mut turn = LastTurn::default();
-    let wakes = WakeFilter::new();
+
     // Calls that were accepted and not started. Each poll of `h2` accepts one call and writes all queued frames, so starting each call at
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
@@ -170,7 +171,7 @@ where
                     receive_buffer.traffic()
                 ));
             }
-            let cx = &mut wakes.context(cx);
+
             while batch.len() < CALLS_PER_WRITE {
                 match poll_accept(cx) {
                     Poll::Ready(Some(Ok((request, respond)))) => {
@@ -194,8 +195,6 @@ where
         select! {
             accepted = accepted => match accepted {
                 Some(Ok(())) => {
-                    // At least one call leaves the batch, so the next iteration polls `h2`, at the latest after its turn.
-                    wakes.pause();
                     start_batch(&mut batch, &connection, &mut shutdown, &mut schedule);
                 }
                 Some(Err(error)) => {
@@ -255,12 +254,17 @@ fn start_batch(
                 sleep_until(until).await;
                 serve_call(connection, request, respond).await;
             });
-        } else if let Some(unary) = Unary::read(connection, &mut request) {
-            unary.start(connection, respond, schedule);
         } else {
-            request.body_mut().may_stall();
-            let (router, path) = (&connection.router, request.uri().path());
-            let turn = schedule.next(router.resolve(path).is_some_and(|it| it.oneway), || {
+            let router = &connection.router;
+            let method = router.resolve(request.uri().path());
+            // A single request is read as soon as its call begins.
+            if !is_grpc(find(request.headers(), &CONTENT_TYPE))
+                || method.is_none_or(|it| it.oneway || it.shape.client_streams())
+            {
+                request.body_mut().may_stall();
+            }
+            let path = request.uri().path();
+            let turn = schedule.next(method.is_some_and(|it| it.oneway), || {
                 router.is_inline(path) && connection.tonic_service(&request).is_none()
             });
             let call = serve_call(Arc::clone(connection), request, respond);

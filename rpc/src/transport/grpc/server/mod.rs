@@ -19,7 +19,7 @@ mod shutdown;
 mod state;
 mod tonic_service;
 mod tower;
-mod unary;
+
 mod unsent;
 #[cfg(feature = "grpc-web")]
 mod web;

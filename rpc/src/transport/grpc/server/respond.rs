@@ -9,8 +9,9 @@ use std::{
 
 use futures_util::FutureExt as _;
 use h2::{Reason, server::SendResponse};
+use http::header::CONTENT_TYPE;
 use http_body::Body as _;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use super::{
     call::refused,
@@ -20,6 +21,7 @@ use super::{
 
 use crate::transport::grpc::{
     http2::{Pump, RecvBody},
+    protocol::headers::find,
     socket::LINGER,
 };
 
@@ -37,37 +39,33 @@ pub(super) fn serve_call(
             respond.send_reset(Reason::REFUSED_STREAM);
             return;
         }
+        if find(request.headers(), &CONTENT_TYPE).is_none() {
+            Box::pin(skip(request.body_mut())).await;
+        }
         let answered = call.watch(&mut request);
         // Boxed, so that a stream that lasts long does not keep the memory of this future.
-        let answer = Box::pin(connection.answer(refusal, request));
-        respond_with(
-            Arc::clone(&connection),
-            respond,
-            Arc::clone(&call),
-            answer.inspect(|_| answered()),
-        )
-        .await;
+        let answer = Box::pin(connection.answer(refusal, request)).inspect(|_| answered());
+        let mut sending = unless_ended(&connection, &mut respond, &call, answer)
+            .await
+            .and_then(|response| send_head(&mut respond, response, &call));
+        if let Some((pump, deadline)) = &mut sending {
+            send(&connection, pump, *deadline, &call).await;
+        }
     }
 }
 
-/// Sends the response that `answer` returns, unless the call ends first.
-pub(super) async fn respond_with(
-    connection: Arc<ConnectionContext>,
-    mut respond: SendResponse<Chunk>,
-    call: Arc<InFlight>,
-    answer: impl Future<Output = http::Response<ResponseBody>>,
-) {
-    let mut sending = unless_ended(&connection, &mut respond, &call, answer)
-        .await
-        .and_then(|response| send_head(&mut respond, response, &call));
-    if let Some((pump, deadline)) = &mut sending {
-        send(&connection, pump, *deadline, &call).await;
-    }
+/// Reads a request that cannot be a call. An earlier response would close the stream, and `h2` would then
+/// ignore the mistakes in its later frames (RFC 9113, section 8.1.1).
+async fn skip(body: &mut RecvBody) {
+    let end = async {
+        while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await {}
+    };
+    let _ = timeout(LINGER, end).await;
 }
 
 /// Waits for `answer`. Drops it and ends the call if the client resets the stream, or if the server
 /// aborts its calls.
-pub(super) async fn unless_ended<T>(
+async fn unless_ended<T>(
     connection: &ConnectionContext,
     respond: &mut SendResponse<Chunk>,
     call: &Arc<InFlight>,
@@ -111,7 +109,7 @@ fn send_head(
 }
 
 /// Resets a stream whose response `h2` has rejected.
-pub(super) fn cannot_send(respond: &mut SendResponse<Chunk>, error: &h2::Error) {
+fn cannot_send(respond: &mut SendResponse<Chunk>, error: &h2::Error) {
     tracing::debug!(?error, "a response cannot be sent");
     respond.send_reset(Reason::INTERNAL_ERROR);
 }
