@@ -76,22 +76,22 @@ pub(crate) fn merge(
         .collect()
 }
 
-/// Returns whether the new files declare all types of a file in the same way.
+/// Returns whether the new files agree with a file about the types that both declare.
 fn is_unchanged(old: &SchemaFile, new: &[SchemaFile]) -> bool {
     let files = || {
         new.iter()
             .map(|it| &it.proto)
             .filter(|it| it.package == old.proto.package)
     };
-    old.proto
-        .message_type
-        .iter()
-        .all(|message| files().any(|it| it.message_type.contains(message)))
-        && old
-            .proto
-            .enum_type
-            .iter()
-            .all(|values| files().any(|it| it.enum_type.contains(values)))
+    old.proto.message_type.iter().all(|message| {
+        files()
+            .flat_map(|it| &it.message_type)
+            .all(|it| it.name != message.name || it == message)
+    }) && old.proto.enum_type.iter().all(|values| {
+        files()
+            .flat_map(|it| &it.enum_type)
+            .all(|it| it.name != values.name || it == values)
+    })
 }
 
 /// Returns other names for the new files whose names are in use, such as `shop.v1/service.proto`.

@@ -128,6 +128,11 @@ impl<D: Dispatch> Dispatch for Arc<D> {
         (**self).channel_state()
     }
 
+    #[inline]
+    fn is_inline(&self, path: &str) -> bool {
+        (**self).is_inline(path)
+    }
+
     fn destination(&self) -> Option<Destination> {
         (**self).destination()
     }

@@ -64,7 +64,7 @@ fn the_pages_name_every_example_and_no_other() {
         .filter_map(|section| section.split('"').nth(1))
         .collect();
     let mut wrong = String::new();
-    let page = "README.md";
+    let page = "examples/README.md";
     let text = read(page);
     let named: BTreeSet<&str> = text
         .split("--example ")

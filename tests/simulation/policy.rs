@@ -186,6 +186,8 @@ fn an_invalid_config_names_its_field() {
         let status = CallPolicy::from_json(&config.to_string()).unwrap_err();
         assert!(status.message().contains(&format!(" {path}: ")), "{status}");
     }
+    let repeated = CallPolicy::from_json(r#"{"methodConfig": [{"name": [{}], "name": []}]}"#);
+    assert!(repeated.unwrap_err().message().contains("twice"));
     let policy = CallPolicy::from_json(&format!(
         "\u{feff}{}",
         config("maxRequestMessageBytes", &json!(1))

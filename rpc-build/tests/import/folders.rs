@@ -88,10 +88,10 @@ fn a_service_is_removed_only_on_request() {
 fn another_file_does_not_change_an_earlier_type() {
     let project = Project::new();
     project
-        .import("a.proto", "message M { string id = 1; }")
+        .import("a.proto", "message M { optional string id = 1; }")
         .unwrap();
     let error = project
-        .import("b.proto", "message M { int64 n = 1; }")
+        .import("b.proto", "message M { optional int64 n = 1; }")
         .unwrap_err();
     assert!(error.contains("other types"), "{error}");
 }

@@ -129,11 +129,13 @@ async fn requests_continue_if_the_response_is_dropped_unread_or_finished() {
             &server.ticket(),
             &server.grpc_url().unwrap(),
         ] {
-            let mut request = Request::new(
-                stream::iter(0..5)
-                    .then(|_| sleep(Duration::from_millis(30)))
-                    .map(|()| Entry::default()),
-            );
+            // Without a pause before the end, the cancellation of tonic's channel overtakes the last request.
+            let ticks = stream::iter(0..6).then(async |at| {
+                sleep(Duration::from_millis(30)).await;
+                at
+            });
+            let mut request =
+                Request::new(ticks.filter_map(|at| ready((at < 5).then(Entry::default))));
             request.metadata_mut().insert("case", case.parse().unwrap());
             let response = match target {
                 "original" => {

@@ -20,4 +20,5 @@ pub(crate) use compression::{Compressed, Wish};
 pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata};
 pub(crate) use encoded::Encoded;
+pub use encoding::Encoding;
 pub use streaming::Streaming;

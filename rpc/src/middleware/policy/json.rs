@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{layer::CallPolicy, method::MethodPolicy};
+use super::{layer::CallPolicy, method::MethodPolicy, unique_keys::UniqueKeys};
 use crate::{
     code::Code,
     status::{OneLine, Result, Status},
@@ -20,9 +20,12 @@ impl CallPolicy {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` with the path of the first invalid field.
     pub fn from_json(text: &str) -> Result<Self> {
-        let value = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
-            Status::invalid_argument(format!("the service config is not JSON: {error}"))
-        })?;
+        let text = text.trim_start_matches('\u{feff}');
+        let value = serde_json::from_str(text)
+            .and_then(|UniqueKeys| serde_json::from_str(text))
+            .map_err(|error| {
+                Status::invalid_argument(format!("the service config is not valid JSON: {error}"))
+            })?;
         let mut this = Self::new();
         let [methods, budget] = this.fields(
             Field {

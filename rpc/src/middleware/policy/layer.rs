@@ -60,7 +60,7 @@ impl CallPolicy {
         self.service(&format!("{service}/{method}"), policy)
     }
 
-    /// Stops retries and hedging while many calls of the channel fail. By default, there is no budget.
+    /// Stops retries and hedging while many calls of the channel fail. By default, this layer has no budget.
     ///
     /// A failure with a listed code takes a token, and a success returns `token_ratio` tokens. Further attempts
     /// need more than half of `max_tokens`.

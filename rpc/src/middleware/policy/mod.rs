@@ -6,6 +6,8 @@ mod attempts;
 mod json;
 mod layer;
 mod method;
+#[cfg(feature = "json")]
+mod unique_keys;
 
 pub use layer::CallPolicy;
 pub use method::MethodPolicy;

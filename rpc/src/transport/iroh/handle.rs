@@ -30,7 +30,7 @@ pub(crate) struct EndpointHandle {
 
 /// The settings of a handshake.
 #[derive(Clone, Debug)]
-pub(super) struct Dial {
+pub(crate) struct Dial {
     pub(super) distance: Distance,
     pub(super) options: ConnectOptions,
     /// Whether a busy server may defer the handshake.

@@ -75,7 +75,7 @@ def _check_service_config(text: str | bytes) -> None:
     if has_policies:
         raise ValueError(
             "blixard_rpc does not apply the methodConfig of grpc.service_config: "
-            "use a channel of grpcio with `blixard proxy`"
+            "use a channel of grpcio with `blixard proxy` and its --service-config"
         )
 
 

@@ -412,7 +412,7 @@ fn explained(error: Error, origin: &Origin) -> Error {
 struct Monitor {
     /// Detects that the connection accepts no new calls. `None` after that, or when the last clone of the connection
     /// was dropped.
-    send: Option<h2::client::SendRequest<Bytes>>,
+    send: Option<SendRequest<Bytes>>,
     receive_buffer: Arc<ReceiveBuffer>,
     /// Number of calls that the server accepts at once.
     max_calls: usize,

@@ -19,7 +19,7 @@ pub(super) use self::{
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
     metered::Metered,
-    receive_buffer::{Head, Incoming, ReceiveBuffer},
+    receive_buffer::{Head, ReceiveBuffer},
     settings::{client_builder, server_builder},
     silence::SilenceMonitor,
     stream::{Pump, ReceivedBody, RecvBody},

@@ -21,6 +21,6 @@ pub use self::{
 pub(super) use self::{
     frame::{PREFIX_BYTES, is_one_message},
     inbound::{Inbound, Next, Requests, Responses},
-    outbound::{COPIED_BYTES, Cancelled, Outbound, Side},
+    outbound::{Cancelled, Outbound, Side},
 };
 pub(crate) use crate::call::encoding;

@@ -171,7 +171,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(120);
 const MAX_LIMIT: Duration = Duration::from_secs(20 * 24 * 3600);
 const MAX_PROBES: u64 = 127;
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

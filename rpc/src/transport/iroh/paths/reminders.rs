@@ -23,7 +23,7 @@ pub(crate) struct Reminders {
 
 impl Reminders {
     /// Checks the paths, about once a second. Returns whether the selected one is too narrow for QUIC.
-    pub(in crate::transport::iroh) fn check(
+    pub(crate) fn check(
         &mut self,
         connection: &Connection,
         dialled: Option<(&EndpointHandle, &Dial)>,
