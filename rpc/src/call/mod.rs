@@ -49,10 +49,12 @@ pub(crate) use key_id::from_hex;
 pub(crate) use observer::{Observer, counted, observe};
 pub(crate) use panic::catch;
 pub use payload::Encoding;
+#[cfg(feature = "grpc")]
+pub(crate) use payload::Wish;
 pub(crate) use payload::check_size;
 pub use payload::{Batch, Body, BodyStream, Sender, Streaming};
 pub(crate) use payload::{Coding, Compression, Encoded, check_metadata};
-pub(crate) use payload::{Compressed, Wish, encoding};
+pub(crate) use payload::{Compressed, encoding};
 pub use peer::Peer;
 pub(crate) use recall::{Recall, Unsent};
 pub use replay::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};

@@ -16,8 +16,7 @@ pub(crate) use checked::Checked;
 #[cfg(feature = "grpc-connect")]
 pub(crate) use router::DryRun;
 pub use router::Router;
-#[cfg(feature = "grpc")]
-pub(crate) use schedule::start;
+
 pub(crate) use schedule::{Order, Schedule};
 pub use service::{Server, Service};
 pub use shape::Call;

@@ -4,11 +4,7 @@
 //! caller of a one-way method cannot await its effect. Later calls therefore begin only when its handler
 //! has ended or waits.
 
-use std::{
-    mem,
-    sync::Arc,
-    task::{Context, Waker},
-};
+use std::{future::poll_fn, mem, pin::pin, sync::Arc, task::Poll};
 
 use tokio::{sync::SetOnce, task::AbortHandle};
 
@@ -86,45 +82,33 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Runs a call on a task of its own, and returns the handle that cancels it.
-    ///
-    /// A one-way call begins even if its client has left. Its handle goes to `on_wait` afterwards.
+    /// Runs a call on a task of its own. When the call first waits, `continues` decides whether it goes on.
     #[inline]
-    pub(crate) fn spawn<F, W>(
+    pub(crate) fn spawn<F: Future<Output = ()> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
-        on_wait: impl FnOnce() -> W,
-    ) -> Option<AbortHandle>
-    where
-        F: Future<Output = ()> + Send + 'static,
-        W: FnOnce(AbortHandle) + Send + 'static,
-    {
-        if self.own.is_none() {
-            return Some(
-                spawn(async move {
-                    self.wait().await;
-                    call().await;
-                })
-                .abort_handle(),
-            );
-        }
-        let on_wait = on_wait();
-        spawn(async move {
-            self.wait().await;
-            if let Some(task) = start(call()) {
-                on_wait(task);
+        continues: impl FnOnce() -> bool + Send + 'static,
+    ) -> AbortHandle {
+        let task = spawn(async move {
+            if let Some(after) = &self.after {
+                after.wait().await;
             }
+            if self.wakes_worker {
+                wake_worker().await;
+            }
+            let (mut call, mut first) = (pin!(call()), Some((self.own, continues)));
+            poll_fn(|cx| {
+                let has_ended = call.as_mut().poll(cx).is_ready()
+                    || first.take().is_some_and(|(_begun, continues)| !continues());
+                if has_ended {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            })
+            .await;
         });
-        None
-    }
-
-    async fn wait(&self) {
-        if let Some(after) = &self.after {
-            after.wait().await;
-        }
-        if self.wakes_worker {
-            wake_worker().await;
-        }
+        task.abort_handle()
     }
 }
 
@@ -135,13 +119,4 @@ impl Drop for Begun {
     fn drop(&mut self) {
         let _ = self.0.set(());
     }
-}
-
-/// Polls a call once in the current task, and spawns a task only if the call is not complete.
-///
-/// The task polls the call again and registers its own waker, so an earlier wake-up can be ignored.
-pub(crate) fn start(call: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
-    let mut call = Box::pin(call);
-    let polled = call.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-    polled.is_pending().then(|| spawn(call).abort_handle())
 }

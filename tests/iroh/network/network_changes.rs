@@ -141,10 +141,11 @@ const MAX_DETECTION_TIME: Duration = Duration::from_secs(9);
 #[test]
 fn a_killed_process_is_detected_by_its_closed_port() {
     in_lab(&[], || {
-        // A server asks the port of a client only in private networks.
-        let sites = [(); 3].map(|()| Site::new(Nat::Vpn, Link::default()));
-        let (server, ticket) = serve(&sites[0], "");
-        let [killed, survivor] = [1, 2].map(|at| sites[at].start(&format!("roamer hang {ticket}")));
+        // A server asks the port of a client only in its own private network.
+        let site = Site::new(Nat::Vpn, Link::default());
+        let (server, ticket) = serve(&site, "");
+        let [killed, survivor] =
+            [(); 2].map(|()| site.router.start(&format!("roamer hang {ticket}")));
         assert_eq!([server.line(), server.line()], ["hanging"; 2]);
         drop(killed);
         let since = Instant::now();

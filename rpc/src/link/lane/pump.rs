@@ -42,7 +42,7 @@ pub(crate) trait Frames: Send {
     /// Returns whether another frame can be handled now.
     ///
     /// After `false`, the implementation must make sure that the pump is woken later.
-    fn ready(&self) -> bool {
+    fn ready(&mut self) -> bool {
         true
     }
 

@@ -14,6 +14,7 @@ use tokio::{sync::Notify, task::AbortHandle};
 use crate::{
     admission::{Account, Accounts, Full, Rank},
     link::limits::DEFAULT_MAX_CALLS,
+    method::Priority,
     peers::Session,
     platform::lock,
     status::Status,
@@ -122,6 +123,18 @@ struct Table {
     next_serial: u64,
     /// Whether the connection has ended. Calls that begin afterwards are aborted.
     is_closed: bool,
+    /// Number of calls with `is_new`.
+    new_calls: usize,
+    /// Whether a lane holds a request back until one of them ends or waits.
+    is_awaited: bool,
+}
+
+impl Table {
+    /// Records that a call is no longer new. Returns whether the lanes must be woken.
+    fn settle(&mut self) -> bool {
+        self.new_calls -= 1;
+        std::mem::take(&mut self.is_awaited)
+    }
 }
 
 struct Running {
@@ -129,7 +142,9 @@ struct Running {
     serial: u64,
     /// Task of the handler, if the call has one.
     task: Option<AbortHandle>,
-    /// Whether the cancellation has arrived before the task.
+    /// Whether the handler has not waited yet. It runs until then, as it would on the task of the lane.
+    is_new: bool,
+    /// Whether the client has cancelled the call while it was new.
     is_cancelled: bool,
 }
 
@@ -155,16 +170,55 @@ impl Calls {
 
     /// Checks the request id of a new call and returns the number of calls in flight.
     ///
+    /// Returns `None` if the request must wait for new calls. Handlers that never wait thus cause no refusal,
+    /// whatever the number of workers.
+    ///
     /// # Errors
     /// The id is zero or in use.
     #[inline]
-    pub(super) fn check_id(&self, id: RequestId) -> Result<usize, WireError> {
+    pub(super) fn check_id(
+        &self,
+        id: RequestId,
+        lane: Priority,
+    ) -> Result<Option<usize>, WireError> {
         // Inline calls that do not wait never enter the table. It is empty while there are only such handlers, and then needs no lock.
-        let calls = self.len.load(Ordering::Acquire);
-        if id.0 == [0; 16] || calls > 0 && lock(&self.table).running.contains_key(&id) {
+        if id.0 == [0; 16] {
             return Err(WireError::RequestId);
         }
-        Ok(calls)
+        if self.len.load(Ordering::Acquire) == 0 {
+            return Ok(Some(0));
+        }
+        let mut table = lock(&self.table);
+        let (calls, is_used) = (table.running.len(), table.running.contains_key(&id));
+        if table.new_calls > 0
+            && (is_used
+                || self.is_full(calls)
+                || self.place(|| lane == Priority::Critical).is_err())
+        {
+            table.is_awaited = true;
+            return Ok(None);
+        }
+        if is_used {
+            Err(WireError::RequestId)
+        } else {
+            Ok(Some(calls))
+        }
+    }
+
+    const fn is_full(&self, calls: usize) -> bool {
+        calls
+            >= (self.limits.max_calls as usize)
+                .saturating_mul(LIMIT_TOLERANCE)
+                .saturating_add(EXTRA_CALLS)
+    }
+
+    fn place(&self, is_critical: impl FnOnce() -> bool) -> Result<Rank, Full> {
+        let peer = &self.peer_calls;
+        match &peer.accounts {
+            Some(accounts) => accounts.admit(Account::has_room, is_critical),
+            None if peer.calls.load(Ordering::Relaxed) < peer.limit => Ok(Rank::Normal),
+            None => Err(Full::Peer),
+        }
     }
 
     /// Returns the place of a new call while `calls` calls are in flight on this connection.
@@ -178,21 +232,12 @@ impl Calls {
     ) -> Result<Rank, Status> {
         let (peer, limit) = (&self.peer_calls, self.limits.max_calls as usize);
         peer.session.get().map_or(Ok(()), Session::check_alive)?;
-        let admitted = match &peer.accounts {
-            Some(accounts) => accounts.admit(Account::has_room, is_critical),
-            None if peer.calls.load(Ordering::Relaxed) < peer.limit => Ok(Rank::Normal),
-            None => Err(Full::Peer),
-        };
-        let message = match admitted {
+        let message = match self.place(is_critical) {
             Err(Full::Peer) => format!(
                 "{} calls of this peer are in flight over all its connections, its limit (`AcceptConfig::max_calls_per_peer`): wait for some to end",
                 peer.limit
             ),
-            _ if calls
-                >= limit
-                    .saturating_mul(LIMIT_TOLERANCE)
-                    .saturating_add(EXTRA_CALLS) =>
-            {
+            _ if self.is_full(calls) => {
                 format!(
                     "more than {limit} calls are in flight on this connection, its limit (`Limits::max_calls`): wait for some to end"
                 )
@@ -214,41 +259,67 @@ impl Calls {
     ///
     /// # Errors
     /// The id is in use.
-    pub(super) fn begin(&self, id: RequestId, place: Rank) -> Result<u64, WireError> {
+    pub(super) fn begin(&self, id: RequestId, place: Rank, is_new: bool) -> Result<u64, WireError> {
         let mut table = lock(&self.table);
         let serial = table.next_serial;
         match table.running.entry(id) {
             Entry::Vacant(entry) => entry.insert(Running {
                 serial,
                 task: None,
+                is_new,
                 is_cancelled: false,
             }),
             Entry::Occupied(_) => return Err(WireError::RequestId),
         };
         table.next_serial += 1;
+        table.new_calls += usize::from(is_new);
         self.count(&table);
         drop(table);
         self.peer_calls.add(place);
         Ok(serial)
     }
 
-    /// Removes a call, unless it was cancelled already.
-    pub(super) fn end(&self, id: RequestId, serial: u64, place: impl Into<Option<Rank>>) {
-        self.remove_if(id, |call| call.serial == serial);
-        if let Some(place) = place.into() {
+    /// Removes a call, unless it was cancelled already. Returns whether the lanes must be woken.
+    pub(super) fn end(&self, id: RequestId, serial: u64, place: Option<Rank>) -> bool {
+        if let Some(place) = place {
             self.peer_calls.sub(place);
         }
+        let mut table = lock(&self.table);
+        let call = match table.running.entry(id) {
+            Entry::Occupied(call) if call.get().serial == serial => call.remove(),
+            _ => return false,
+        };
+        self.count(&table);
+        call.is_new && table.settle()
+    }
+
+    /// Records that a new call waits. Returns `false` if it must end instead.
+    pub(super) fn on_wait(&self, id: RequestId, wake_lanes: impl FnOnce()) -> bool {
+        let mut table = lock(&self.table);
+        let is_closed = table.is_closed;
+        let Some(call) = table
+            .running
+            .get_mut(&id)
+            .filter(|it| !it.is_cancelled && !is_closed)
+        else {
+            return false;
+        };
+        call.is_new = false;
+        if table.settle() {
+            drop(table);
+            wake_lanes();
+        }
+        true
     }
 
     /// Sets the task of a call, so that [`cancel`](Self::cancel) can abort it.
     pub(super) fn set_task(&self, id: RequestId, serial: u64, task: AbortHandle) {
         let mut table = lock(&self.table);
-        if table.is_closed {
-            task.abort();
-        } else if let Some(call) = table.running.get_mut(&id)
+        let is_closed = table.is_closed;
+        if let Some(call) = table.running.get_mut(&id)
             && call.serial == serial
         {
-            if call.is_cancelled {
+            if is_closed && !call.is_new {
                 drop(table);
                 task.abort();
             } else {
@@ -261,27 +332,17 @@ impl Calls {
     ///
     /// The call is removed immediately, because the client may already have begun another call in its place.
     pub(super) fn cancel(&self, id: RequestId) {
-        if let Some(task) = self.remove_if(id, |call| {
-            call.is_cancelled = true;
-            call.task.is_some()
-        }) {
+        let mut table = lock(&self.table);
+        let Some(call) = table.running.get_mut(&id) else {
+            return;
+        };
+        call.is_cancelled = true;
+        if let Some(task) = call.task.take_if(|_| !call.is_new) {
+            table.running.remove(&id);
+            self.count(&table);
+            drop(table);
             task.abort();
         }
-    }
-
-    /// Removes a call that meets a condition, and returns its task.
-    fn remove_if(
-        &self,
-        id: RequestId,
-        condition: impl FnOnce(&mut Running) -> bool,
-    ) -> Option<AbortHandle> {
-        let mut table = lock(&self.table);
-        let Entry::Occupied(mut call) = table.running.entry(id) else {
-            return None;
-        };
-        let call = condition(call.get_mut()).then(|| call.remove())?;
-        self.count(&table);
-        call.task
     }
 
     fn count(&self, table: &Table) {
@@ -297,6 +358,7 @@ impl Calls {
             table
                 .running
                 .values_mut()
+                .filter(|call| !call.is_new)
                 .filter_map(|call| Some((call.serial, call.task.take()?))),
         );
         drop(table);
@@ -320,22 +382,20 @@ mod tests {
     #[tokio::test]
     async fn an_id_is_in_use_until_its_call_ends_or_is_cancelled() {
         let calls = Calls::new(Limits::default(), Arc::new(CallCount::new(10)));
+        let check = |id| calls.check_id(id, Priority::Normal);
         let (id, other) = (RequestId([1; 16]), RequestId([2; 16]));
-        assert_eq!(
-            calls.check_id(RequestId([0; 16])),
-            Err(WireError::RequestId)
-        );
+        assert_eq!(check(RequestId([0; 16])), Err(WireError::RequestId));
         for is_cancelled in [false, true] {
-            let serial = calls.begin(id, Rank::Normal).unwrap();
+            let serial = calls.begin(id, Rank::Normal, false).unwrap();
             calls.set_task(id, serial, tokio::spawn(async {}).abort_handle());
-            assert_eq!(calls.check_id(id), Err(WireError::RequestId));
-            assert_eq!(calls.check_id(other), Ok(1));
+            assert_eq!(check(id), Err(WireError::RequestId));
+            assert_eq!(check(other), Ok(Some(1)));
             if is_cancelled {
                 calls.cancel(id);
             } else {
-                calls.end(id, serial, Rank::Normal);
+                calls.end(id, serial, Some(Rank::Normal));
             }
-            assert_eq!(calls.check_id(id), Ok(0));
+            assert_eq!(check(id), Ok(Some(0)));
         }
     }
 }

@@ -71,6 +71,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
         responses: BytesMut::new(),
+        held: None,
         schedule: Schedule::new(Order::BeforeAll),
         priority,
     };
@@ -147,6 +148,8 @@ struct Requests<L: Link, D> {
     /// Responses of handlers that did not wait. They are queued together.
     responses: BytesMut,
     schedule: Schedule,
+    /// A request for which the calls that have not begun may still make room.
+    held: Option<(Header, Codec, Vec<u8>)>,
     priority: Priority,
 }
 
@@ -154,8 +157,16 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
     type Calls = ();
 
     /// Returns false while too many responses are queued, because the client does not read them. No more requests are read then.
-    fn ready(&self) -> bool {
-        !self.outbox.is_full() && self.responses.len() < MAX_LANE_QUEUE_BYTES
+    fn ready(&mut self) -> bool {
+        if self.outbox.is_full() || self.responses.len() >= MAX_LANE_QUEUE_BYTES {
+            return false;
+        }
+        if let Some((header, codec, payload)) = self.held.take()
+            && let Err(error) = self.on_request(header, codec, &payload)
+        {
+            self.state.break_protocol(&error);
+        }
+        self.held.is_none()
     }
 
     fn expects_frames(&mut self, turns: usize) -> bool {
@@ -201,7 +212,10 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         payload: &[u8],
     ) -> Result<(), WireError> {
         let id = header.id;
-        let calls = self.state.calls.check_id(id)?;
+        let Some(calls) = self.state.calls.check_id(id, self.priority)? else {
+            self.held = Some((header, codec, payload.to_vec()));
+            return Ok(());
+        };
         let (head, message) = wire::split_call(payload)?;
         let head = RequestHead::decode_within(head, self.state.sizes)?;
         let place = match self.state.admit(calls, &head) {
@@ -220,9 +234,9 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         let body = Body::one(Bytes::copy_from_slice(message));
         let request = self.state.request(target, head, codec, body);
         let (state, deadline, priority) = (&self.state, request.deadline, self.priority);
-        let reply = || {
+        let reply = |is_new| {
             Ok(Reply {
-                active: state.begin(id, place)?,
+                active: state.begin(id, place, is_new)?,
                 outbox: Arc::clone(&self.outbox),
                 codec,
                 priority,
@@ -230,28 +244,28 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 is_wanted: !header.oneway,
             })
         };
-        // Without an answer, only the speed of this task slows the sender down.
-        let is_inline = || header.oneway || state.dispatch.is_inline(request.method.path());
-        let (serial, task) = if let Some(turn) = self.schedule.next(request.is_oneway(), is_inline)
+        let is_inline = || state.dispatch.is_inline(request.method.path());
+        let (serial, task) = if let Some(turn) = self
+            .schedule
+            .next(header.oneway || request.is_oneway(), is_inline)
         {
-            let reply = reply()?;
-            let serial = reply.active.serial();
-            let on_wait = || {
-                let state = Arc::clone(state);
-                move |task| state.calls.set_task(id, serial, task)
-            };
+            let reply = reply(true)?;
+            let (serial, state) = (reply.active.serial(), Arc::clone(state));
             let call = || {
                 let call = reply.active.state.call(request);
                 reply.send(call)
             };
-            (serial, turn.spawn(call, on_wait))
+            (
+                serial,
+                turn.spawn(call, move || state.calls.on_wait(id, || state.wake_lanes())),
+            )
         } else {
             match state.call(request).start() {
                 Started::Waits(call) => {
-                    let reply = reply()?;
+                    let reply = reply(false)?;
                     (
                         reply.active.serial(),
-                        Some(spawn(reply.send(call)).abort_handle()),
+                        spawn(reply.send(call)).abort_handle(),
                     )
                 }
                 Started::Done(_) if header.oneway => return Ok(()),
@@ -261,17 +275,15 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                     else {
                         return Ok(());
                     };
-                    let reply = reply()?;
+                    let reply = reply(false)?;
                     (
                         reply.active.serial(),
-                        Some(spawn(send_large(reply, large)).abort_handle()),
+                        spawn(send_large(reply, large)).abort_handle(),
                     )
                 }
             }
         };
-        if let Some(task) = task {
-            state.calls.set_task(id, serial, task);
-        }
+        state.calls.set_task(id, serial, task);
         Ok(())
     }
 }

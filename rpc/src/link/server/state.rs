@@ -235,8 +235,9 @@ impl<L: Link, D: Dispatch> State<L, D> {
         self: &Arc<Self>,
         id: RequestId,
         place: Rank,
+        is_new: bool,
     ) -> Result<ActiveCall<L, D>, WireError> {
-        let serial = self.calls.begin(id, place)?;
+        let serial = self.calls.begin(id, place, is_new)?;
         Ok(ActiveCall {
             state: Arc::clone(self),
             id,
@@ -293,8 +294,12 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     pub(super) fn end_lanes_if_drained(&self) {
         if self.is_drained() {
-            self.lanes().iter().for_each(|lane| lane.wake());
+            self.wake_lanes();
         }
+    }
+
+    pub(super) fn wake_lanes(&self) {
+        self.lanes().iter().for_each(|lane| lane.wake());
     }
 
     /// Records that a lane has ended before the client had acknowledged all responses.
@@ -355,7 +360,9 @@ impl<L: Link, D: Dispatch> ActiveCall<L, D> {
 
 impl<L: Link, D: Dispatch> Drop for ActiveCall<L, D> {
     fn drop(&mut self) {
-        self.state.calls.end(self.id, self.serial, self.place);
+        if self.state.calls.end(self.id, self.serial, self.place) {
+            self.state.wake_lanes();
+        }
         self.state.end_lanes_if_drained();
     }
 }

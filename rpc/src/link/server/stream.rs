@@ -37,7 +37,9 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         Ok(head) => {
             // Checked first, so that the call itself does not count.
             match state.admit(state.calls.len(), &head) {
-                Ok(place) => state.begin(header.id, place).map(|it| (Ok(it), head)),
+                Ok(place) => state
+                    .begin(header.id, place, false)
+                    .map(|it| (Ok(it), head)),
                 // A refused call takes no place from others while its client reads the status.
                 Err(status) => Ok((Err(status), head)),
             }

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::OptionFuture;
+use futures_util::{FutureExt as _, future::OptionFuture};
 use h2::{
     Reason,
     server::{Connection, SendResponse},
@@ -47,7 +47,7 @@ use crate::{
 };
 use crate::{
     platform,
-    server::{Order, Schedule, start},
+    server::{Order, Schedule},
 };
 
 /// Performs the HTTP/2 handshake.
@@ -267,14 +267,13 @@ fn start_batch(
             let turn = schedule.next(method.is_some_and(|it| it.oneway), || {
                 router.is_inline(path) && connection.tonic_service(&request).is_none()
             });
-            let call = serve_call(Arc::clone(connection), request, respond);
-            match turn {
-                Some(turn) => {
-                    let call = Box::pin(call);
-                    turn.spawn(|| call, || drop)
-                }
-                None => start(call),
-            };
+            let mut call = Box::pin(serve_call(Arc::clone(connection), request, respond));
+            if let Some(turn) = turn {
+                turn.spawn(|| call, || true);
+            } else if call.as_mut().now_or_never().is_none() {
+                // The task polls the call again and registers its own waker, so an earlier wake-up can be ignored.
+                platform::spawn(call);
+            }
         }
         // A large response is written before the next one is created, which can then reuse its memory.
         let is_large = connection.has_large_response.swap(false, Ordering::Relaxed);
