@@ -4,7 +4,7 @@ use std::{any::Any, fmt, sync::Arc};
 
 /// Values that accompany a request within the process, at most one visible for each type. Transports do not send them.
 #[derive(Clone, Default)]
-pub(crate) struct Extensions(Option<Arc<Entry<dyn Value>>>);
+pub(crate) struct Extensions(Option<Arc<Entry<dyn Extension>>>);
 
 /// The value that was added last, and the values before it.
 struct Entry<T: ?Sized> {
@@ -12,14 +12,14 @@ struct Entry<T: ?Sized> {
     value: T,
 }
 
-trait Value: Any + Send + Sync {
+trait Extension: Any + Send + Sync {
     #[cfg(feature = "grpc")]
     fn type_name(&self) -> &'static str {
         std::any::type_name::<Self>()
     }
 }
 
-impl<T: Any + Send + Sync> Value for T {}
+impl<T: Any + Send + Sync> Extension for T {}
 
 impl Extensions {
     pub(crate) const fn new() -> Self {

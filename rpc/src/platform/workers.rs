@@ -14,6 +14,10 @@ use std::{
 use tokio::{runtime::Handle, task::yield_now};
 
 /// Returns whether the current runtime can run two tasks at once.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "a browser has no runtime, and one thread"
+)]
 pub(crate) fn has_workers() -> bool {
     Handle::try_current().is_ok_and(|it| it.metrics().num_workers() > 1)
 }
