@@ -104,6 +104,9 @@ impl Meter {
     }
 }
 
+/// Bits per second below which a direct path may be throttled.
+pub(crate) const SLOW_RATE: u64 = 512_000;
+
 const INTERVAL: Duration = Duration::from_secs(3);
 
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(60);

@@ -11,6 +11,7 @@ use iroh::endpoint::ControllerFactory;
 use noq_proto::congestion::{Bbr3Config, CubicConfig};
 
 use self::{bbr::BbrFactory, persist::PersistFactory};
+pub(super) use self::{meter::SLOW_RATE, persist::make_room};
 use crate::status::{Result, Status};
 
 /// Algorithm that determines how fast a peer sends. Parses from its name in lower case.

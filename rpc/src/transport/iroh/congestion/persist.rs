@@ -6,12 +6,25 @@
 //!
 //! The wrapper also feeds the [`Meter`], whose rate appears as `bandwidth_estimate` in the statistics of the path.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use iroh::endpoint::{Controller, ControllerFactory, ControllerMetrics, RttEstimator};
 
-use super::meter::Meter;
-use crate::platform::QuicInstant as Instant;
+use super::meter::{Meter, SLOW_RATE};
+use crate::platform::{QuicInstant as Instant, lock};
+
+/// Slows the path of this copy of a controller to a quarter of its rate, for `time`.
+///
+/// A sender that fills a throttled path would take the room for almost every packet of a handshake.
+pub(crate) fn make_room(controller: Box<dyn Controller>, time: Duration) {
+    if let Ok(controller) = controller.into_any().downcast::<Persist>() {
+        *lock(&controller.slow_until) = Some(Instant::now() + time);
+    }
+}
 
 /// Wraps each controller of a factory.
 pub(super) struct PersistFactory(pub(super) Arc<dyn ControllerFactory + Send + Sync>);
@@ -23,6 +36,7 @@ impl ControllerFactory for PersistFactory {
             in_flight_bytes: 0,
             sent_at: now,
             meter: Meter::default(),
+            slow_until: Arc::default(),
         })
     }
 }
@@ -33,6 +47,16 @@ struct Persist {
     in_flight_bytes: u64,
     sent_at: Instant,
     meter: Meter,
+    /// Shared with the copies, because noq does not lend the controller itself.
+    slow_until: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Persist {
+    /// Returns the bytes per second that [`make_room`] allows.
+    fn reduced_rate(&self) -> Option<u64> {
+        let bits = self.meter.rate().filter(|it| *it < SLOW_RATE)?;
+        (Instant::now() < (*lock(&self.slow_until))?).then_some((bits / 8 / 4).max(1))
+    }
 }
 
 impl Controller for Persist {
@@ -60,6 +84,8 @@ impl Controller for Persist {
         largest: Option<u64>,
     ) {
         self.in_flight_bytes = in_flight;
+        // A reduced rate says nothing about the path.
+        let app_limited = app_limited || self.reduced_rate().is_some();
         self.meter.on_end_acks(now, !app_limited);
         self.inner.on_end_acks(now, in_flight, app_limited, largest);
     }
@@ -119,6 +145,7 @@ impl Controller for Persist {
     fn metrics(&self) -> ControllerMetrics {
         let mut metrics = self.inner.metrics();
         metrics.bandwidth_estimate = self.meter.rate();
+        metrics.pacing_rate = self.reduced_rate().or(metrics.pacing_rate);
         if self
             .meter
             .muted_until()
@@ -133,6 +160,7 @@ impl Controller for Persist {
     fn clone_box(&self) -> Box<dyn Controller> {
         Box::new(Self {
             inner: self.inner.clone_box(),
+            slow_until: Arc::clone(&self.slow_until),
             ..*self
         })
     }
@@ -142,7 +170,7 @@ impl Controller for Persist {
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
-        self.inner.into_any()
+        self
     }
 }
 
@@ -158,6 +186,22 @@ mod tests {
         super::{Congestion, Distance},
         *,
     };
+
+    #[test]
+    fn a_slow_path_makes_room_for_a_limited_time() {
+        let (now, mut meter) = (Instant::now(), Meter::default());
+        for second in 0..7 {
+            meter.on_acked(4000);
+            meter.on_end_acks(now + Duration::from_secs(second), true);
+        }
+        let controller = Congestion::Cubic.factory(Distance::Near).build(now, 1200);
+        let mut controller = controller.into_any().downcast::<Persist>().unwrap();
+        controller.meter = meter;
+        for (time, rate) in [(PAUSE * 100, Some(1000)), (Duration::ZERO, None)] {
+            make_room(controller.clone_box(), time);
+            assert_eq!(controller.metrics().pacing_rate, rate);
+        }
+    }
 
     #[test]
     fn a_full_window_admits_one_packet_after_a_pause() {

@@ -9,7 +9,10 @@ use bytes::Bytes;
 use iroh::endpoint::Connection;
 
 use crate::platform::{Instant, sleep, spawn, timeout};
-use crate::transport::iroh::handle::{Dial, EndpointHandle};
+use crate::transport::iroh::{
+    congestion::{SLOW_RATE, make_room},
+    handle::{Dial, EndpointHandle},
+};
 
 #[derive(Debug, Default)]
 pub(crate) struct Reminders {
@@ -72,6 +75,12 @@ impl Reminders {
             (requests, self.attempts + 1, Some(Instant::now()));
         let peer = connection.remote_id();
         tracing::debug!(%peer, "another path may be faster");
+        // iroh sends the handshake only on the selected path.
+        let paths = connection.paths();
+        let direct = paths.iter().find(|it| it.is_selected() && it.is_ip());
+        if let Some(controller) = direct.and_then(|it| connection.congestion_state(it.id())) {
+            make_room(controller, PAUSE * 3 / 2);
+        }
         match dialled.map(|(endpoint, dial)| (endpoint.clone(), dial.clone())) {
             None => _ = connection.send_datagram(Bytes::from_static(&[0])),
             Some((endpoint, dial)) => {
@@ -96,9 +105,6 @@ pub(super) fn prefers_relay(paths: impl Iterator<Item = (bool, Option<u64>)>) ->
     let [direct, relay]: [Option<u64>; 2] = rates;
     direct.is_some_and(|direct| direct < SLOW_RATE && relay.is_none_or(|it| it > 2 * direct))
 }
-
-/// Bits per second below which a direct path may be throttled.
-const SLOW_RATE: u64 = 512_000;
 
 const PAUSE: Duration = Duration::from_secs(3);
 
