@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::oneway::OnewayCalls;
 use crate::{call::check_metadata, connection::Destination, platform::lock};
 use crate::{
-    call::{Body, BodyStream, Codec, Extensions, Peer, Request, Response},
+    call::{Body, BodyStream, Codec, Extensions, KeepsSending, Peer, Request, Response},
     connection::{ChannelState, NetworkPath},
     dispatch::{BoxFuture, Channel, Dispatch},
     metadata::Metadata,
@@ -191,6 +191,7 @@ impl<D: Dispatch> Memory<D> {
 
     async fn dispatch_stream(&self, mut request: Request) -> Result<Response> {
         let mut end = None;
+        let keeps_sending = request.extension::<KeepsSending>().is_some();
         if request.body.is_stream() {
             // The handler may have passed the request stream to another task. The stream must end with the call there, too.
             let (requests, guard) = cancellable(mem::replace(&mut request.body, Body::empty()));
@@ -208,6 +209,9 @@ impl<D: Dispatch> Memory<D> {
             polled
         })
         .await?;
+        if let Some(end) = &end {
+            lock(&end.0).outlives_call = keeps_sending;
+        }
         if response.body.is_stream() {
             response.body = Body::stream(Responses {
                 body: response.body,
@@ -330,6 +334,7 @@ pub(super) fn cancellable(body: Body) -> (Body, EndRequests) {
         body: Some(body),
         first: FirstRequest::NotRequested,
         ended: false,
+        outlives_call: false,
         reader: None,
     }));
     (
@@ -343,6 +348,8 @@ struct RequestState {
     body: Option<Body>,
     first: FirstRequest,
     ended: bool,
+    /// Whether the requests continue after the response. See [`KeepsSending`].
+    outlives_call: bool,
     reader: Option<Waker>,
 }
 
@@ -428,6 +435,9 @@ impl Drop for EndRequests {
     fn drop(&mut self) {
         let (body, reader) = {
             let mut state = lock(&self.0);
+            if state.outlives_call {
+                return;
+            }
             state.ended = true;
             (state.body.take(), state.reader.take())
         };
