@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use super::encoding::{Encoding, MIN_COMPRESSED_BYTES};
+use super::encoding::{Encoding, MIN_COMPRESSED_BYTES, Wish};
 
 /// Compression of the messages of a call, both of those that arrived and of those that are about to be sent.
 ///
@@ -68,19 +68,6 @@ pub(crate) struct Compressed {
     /// Whether the previous sender has exempted a message, perhaps because it contains a secret. A relay
     /// reads ahead, so it compresses none of the later messages either.
     was_plain: AtomicBool,
-}
-
-/// Choice of the sender for the next message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wish {
-    /// The sender cannot make a choice, so that the transport may take messages in batches.
-    Never,
-    /// The sender has not made a choice yet; the transport decides.
-    Unsaid,
-    /// The message is sent uncompressed.
-    Plain,
-    /// The message is sent compressed.
-    Compressed,
 }
 
 impl Compressed {

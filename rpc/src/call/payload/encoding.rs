@@ -1,7 +1,19 @@
 //! [`Encoding`]: compression of messages, with a limit for the decompressed size.
 
-use super::Wish;
 use crate::status::{Result, Status};
+
+/// Choice of the sender for the next message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wish {
+    /// The sender cannot make a choice, so that the transport may take messages in batches.
+    Never,
+    /// The sender has not made a choice yet; the transport decides.
+    Unsaid,
+    /// The message is sent uncompressed.
+    Plain,
+    /// The message is sent compressed.
+    Compressed,
+}
 
 /// Encodings for compressed messages. Each message is compressed separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

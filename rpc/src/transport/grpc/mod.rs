@@ -67,6 +67,7 @@ mod protocol;
 pub mod replay;
 mod server;
 mod socket;
+mod tcp;
 #[cfg(feature = "grpc-tls")]
 mod tls;
 mod tonic_client;

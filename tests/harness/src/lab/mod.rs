@@ -87,8 +87,8 @@ fn unshare(way: &[&str]) -> Command {
         .args(["--net", "--mount", "--pid", "--kill-child", "--mount-proc"])
         .env("PATH", path)
         .env("HOME", "/run")
-// The names of temporary folders contain the process id, which is 1 in every lab.
-.env("TMPDIR", "/run")
+        // The names of temporary folders contain the process id, which is 1 in every lab.
+        .env("TMPDIR", "/run")
         .env_remove("XDG_CONFIG_HOME");
     // The proxies of the machine do not exist in the lab.
     for name in ["http_proxy", "https_proxy", "all_proxy", "no_proxy"] {

@@ -42,7 +42,7 @@ use crate::{
             ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, ReceiveBuffer,
             SilenceMonitor, Windows, client_builder,
         },
-        socket::Tcp,
+        tcp::Tcp,
     },
     transport::oneway::OnewayCalls,
 };

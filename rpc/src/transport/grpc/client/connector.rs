@@ -36,13 +36,13 @@ use crate::{
     status::{Result, Status},
     text::no_answer,
     transport::grpc::{
-        config::KeepAlive, http2::PingRules, protocol::encoding::Encoding, socket::Tcp,
+        config::KeepAlive, http2::PingRules, protocol::encoding::Encoding, tcp::Tcp,
     },
 };
 #[cfg(feature = "testing")]
 use crate::{
     platform::simulated::{Process, Protocol},
-    transport::grpc::socket::SimulatedTcp,
+    transport::grpc::tcp::SimulatedTcp,
 };
 
 /// Default time limit for opening a connection, including all handshakes.

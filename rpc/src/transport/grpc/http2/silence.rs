@@ -9,7 +9,7 @@ use std::{
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::keep_alive::KeepAliveMonitor;
-use crate::transport::grpc::socket::Tcp;
+use crate::transport::grpc::tcp::Tcp;
 
 /// TCP finds a silent host or link. Pings also find a process that hangs.
 pub(crate) struct SilenceMonitor {

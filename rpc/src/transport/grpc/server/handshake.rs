@@ -35,7 +35,8 @@ use crate::{
     link::drain_begins,
     transport::grpc::{
         config::GrpcConfig,
-        socket::{PathAuthority, Rewind, Tcp},
+        socket::{PathAuthority, Rewind},
+        tcp::Tcp,
     },
 };
 

@@ -42,7 +42,8 @@ use crate::{
             ReceivedBody as _, RecvBody, SilenceMonitor, Windows, server_builder,
         },
         protocol::headers::{find, is_grpc},
-        socket::{DelayedPingAck, LINGER, ReturnOnDrop, Tcp, linger},
+        socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
+        tcp::Tcp,
     },
 };
 use crate::{

@@ -11,10 +11,10 @@ use tokio::{
 
 #[cfg(target_os = "linux")]
 use crate::status::OneLine;
-use crate::transport::grpc::{config::KeepAlive, socket::Tcp};
+use crate::transport::grpc::{config::KeepAlive, tcp::Tcp};
 use crate::{call::Peer, text::not_bound};
 #[cfg(feature = "testing")]
-use crate::{platform::simulated::Listening, transport::grpc::socket::SimulatedTcp};
+use crate::{platform::simulated::Listening, transport::grpc::tcp::SimulatedTcp};
 
 /// Number of connections that the operating system queues until the server accepts them. Linux limits it to `net.core.somaxconn`.
 pub(crate) const BACKLOG: u32 = 4096;

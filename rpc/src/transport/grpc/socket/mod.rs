@@ -5,17 +5,10 @@ mod linger;
 mod path_authority;
 mod ping_ack;
 mod rewind;
-#[cfg(feature = "testing")]
-mod simulated;
-mod tcp;
-
-#[cfg(feature = "testing")]
-pub(super) use simulated::SimulatedTcp;
 
 pub(super) use self::{
     linger::{LINGER, ReturnOnDrop, linger},
     path_authority::PathAuthority,
     ping_ack::DelayedPingAck,
     rewind::Rewind,
-    tcp::Tcp,
 };
