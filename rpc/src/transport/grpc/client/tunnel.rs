@@ -48,18 +48,33 @@ pub(super) async fn open(
     }
 }
 
-/// Reads the head of the response byte by byte, because the server's first frame can follow it.
+/// Reads the head of the response byte by byte, because the server's first frame can follow it. The `Tunnel` of
+/// hyper-util would discard that frame, and the status of a refusal.
 async fn status(stream: &mut (impl AsyncRead + Unpin)) -> Option<u16> {
     let mut head = Vec::new();
-    while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
+    while head.len() < MAX_HEAD_BYTES {
         head.push(stream.read_u8().await.ok()?);
-        if head.len() > MAX_HEAD_BYTES || !head.iter().zip(b"HTTP/1.").all(|(a, b)| a == b) {
-            return None;
+        // The first byte exposes most other protocols.
+        if head.len() == 1 || head.ends_with(b"\n") {
+            let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+            let mut response = httparse::Response::new(&mut headers);
+            let mut parser = httparse::ParserConfig::default();
+            parser
+                .allow_multiple_spaces_in_response_status_delimiters(true)
+                .ignore_invalid_headers_in_responses(true);
+            if parser
+                .parse_response(&mut response, &head)
+                .ok()?
+                .is_complete()
+            {
+                return response.code;
+            }
         }
     }
-    let head = String::from_utf8_lossy(&head);
-    head.split_ascii_whitespace().nth(1)?.parse().ok()
+    None
 }
+
+const MAX_HEADERS: usize = 128;
 
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 

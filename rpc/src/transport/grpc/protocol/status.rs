@@ -5,6 +5,7 @@ use std::{borrow::Cow, error::Error as StdError, fmt};
 use base64::Engine;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message as _;
 
 use super::{
@@ -368,41 +369,16 @@ const fn must_encode(byte: u8) -> bool {
     !matches!(byte, b' '..=b'~') || byte == b'%'
 }
 
-fn percent_encode(message: &str) -> Vec<u8> {
-    const HEX: [u8; 16] = *b"0123456789ABCDEF";
-    let mut out = Vec::with_capacity(message.len());
-    for byte in message.bytes() {
-        if must_encode(byte) {
-            out.extend([
-                b'%',
-                HEX[usize::from(byte >> 4)],
-                HEX[usize::from(byte & 15)],
-            ]);
-        } else {
-            out.push(byte);
-        }
-    }
-    out
+fn percent_encode(message: &str) -> String {
+    const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
+    utf8_percent_encode(message, ENCODED).collect()
 }
 
 /// Decodes a percent-encoded message. Invalid sequences are kept as they are, so that a malformed message does not hide the error.
-fn percent_decode(mut encoded: &[u8]) -> String {
-    let hex = |byte: u8| (byte as char).to_digit(16);
-    let mut out = Vec::with_capacity(encoded.len());
-    while let Some((first, rest)) = encoded.split_first() {
-        encoded = rest;
-        if *first == b'%'
-            && let [high, low, rest @ ..] = rest
-            && let (Some(high), Some(low)) = (hex(*high), hex(*low))
-        {
-            out.push((high * 16 + low) as u8);
-            encoded = rest;
-        } else {
-            out.push(*first);
-        }
-    }
-    String::from_utf8(out)
-        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
+fn percent_decode(encoded: &[u8]) -> String {
+    percent_encoding::percent_decode(encoded)
+        .decode_utf8_lossy()
+        .into_owned()
 }
 
 #[cfg(test)]
