@@ -129,9 +129,13 @@ bench-compile *CASES:
 instructions *ARGS:
     bash .ci/instructions {{ARGS}}
 
-# Packages the crates, runs the README's program with them, and compiles the examples of all releases with them.
+# Packages the crates, runs the README's program and a node from them, and compiles the examples of all releases with them.
 packages:
     bash .ci/packages
+
+# Builds the crates, the wheel, the Debian package and their checksums in target/dist. Publishes nothing.
+dist:
+    bash .ci/dist
 
 # Builds the Debian package in target/debian.
 deb:

@@ -342,7 +342,7 @@ pub(crate) const RESTORED: &str = "restored";
 const SUMS: &str = "BLAKE3SUMS";
 const FORMAT: u32 = 1;
 /// First release that reads the format.
-const RELEASE: &str = "0.2.0";
+const RELEASE: &str = "0.1.0";
 const MAX_DESCRIPTION_BYTES: u64 = 64 << 10;
 const BUFFER_BYTES: usize = 128 << 10;
 const BLOCK_BYTES: u64 = 512;
