@@ -78,6 +78,15 @@ fn fleet() {
     );
 }
 
+/// `tests/cli/tutorial.rs` runs the hub and its agents, which need the command line.
+#[cfg(feature = "testing")]
+#[test]
+fn tutorial_prints_its_usage() {
+    let output = example("tutorial").output().expect("the example starts");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.contains("hub ADDRESS ADMIN_KEY"), "{errors}");
+}
+
 /// `.ci/browser` tests the chat, which needs WebAssembly and Chromium.
 #[test]
 fn browser_prints_its_usage() {

@@ -26,4 +26,5 @@ mod server_checks;
 mod service;
 mod stock;
 mod tunnel;
+mod tutorial;
 mod user;
