@@ -70,7 +70,9 @@ impl Runtime {
                     path.to_tokens(&mut out);
                     at += 2;
                 }
-                TokenTree::Group(group) => {
+                // A new group loses the spans of its delimiters, and the compiler would repeat
+                // syntax errors that point at them. Groups without the path therefore stay.
+                TokenTree::Group(group) if group.to_string().contains(NAME) => {
                     let mut inner = self.replace(path, group.stream());
                     if self.is_set
                         && group.delimiter() == Delimiter::Bracket

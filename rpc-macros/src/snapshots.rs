@@ -123,6 +123,23 @@ fn expansions_are_short() {
     }
 }
 
+/// The compiler reports a signature without an end, so the macro must add no error of its own.
+#[test]
+fn a_truncated_signature_hides_no_other_method() {
+    let tokens = "async fn get (&self,key:u8) -> Result < Streaming < u8 > , errors :: Own >";
+    let tokens: Vec<_> = tokens.split(' ').collect();
+    for end in 1..=tokens.len() {
+        let half = tokens[..end].join(" ");
+        let source = format!("trait Store {{ {half} async fn other(&self) -> Result<u32>; }}");
+        let out = crate::service::attribute(quote::quote!(), source.parse().unwrap()).to_string();
+        assert!(syn::parse_file(&out).is_ok(), "{source}:\n{out}");
+        assert!(!out.contains("compile_error"), "{source}:\n{out}");
+        assert!(out.contains("__unparsed"), "{source}:\n{out}");
+        // The trait and the client have the method.
+        assert_eq!(out.matches("fn other").count(), 2, "{source}:\n{out}");
+    }
+}
+
 /// Expands incomplete input, as an editor passes it to the macro while the user types. The output must contain the trait and its valid
 /// methods.
 #[test]

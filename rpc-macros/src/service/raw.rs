@@ -19,9 +19,9 @@ pub(crate) struct RawTrait {
 pub(crate) enum RawItem {
     Method(Box<RawMethod>),
     /// Item that is not a method.
-    Other(TokenStream),
-    /// Item with a syntax error, which was reported. The user may still be typing.
-    Broken(TokenStream),
+    Other(Box<syn::TraitItem>),
+    /// Method with a syntax error, which was reported. The user may still be typing.
+    Unfinished(Box<UnfinishedMethod>),
 }
 
 /// Method as the user wrote it.
@@ -29,5 +29,17 @@ pub(crate) struct RawMethod {
     pub(crate) attrs: Vec<Attribute>,
     pub(crate) vis: Visibility,
     pub(crate) signature: Signature,
+    pub(crate) body: Option<Group>,
+}
+
+/// Readable parts of a method with a syntax error.
+pub(crate) struct UnfinishedMethod {
+    pub(crate) attrs: Vec<Attribute>,
+    pub(crate) is_async: bool,
+    pub(crate) ident: Ident,
+    pub(crate) generics: syn::Generics,
+    /// Parentheses with their content, which may be invalid.
+    pub(crate) arguments: Group,
+    pub(crate) output: syn::Type,
     pub(crate) body: Option<Group>,
 }

@@ -1,10 +1,10 @@
 //! Generates the trait and stubs after a mistake, so that code that uses the service has no follow-up errors. Incomplete input also results
 //! in the trait, which editors need for completion.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Group, TokenStream, TokenTree};
 use quote::quote;
 use syn::{
-    FnArg, Ident, Pat, ReturnType,
+    Attribute, FnArg, Ident, Pat, ReturnType,
     visit::Visit,
     visit_mut::{self, VisitMut},
 };
@@ -14,7 +14,7 @@ use crate::{
     attr,
     service::{
         model,
-        raw::{RawItem, RawMethod, RawTrait},
+        raw::{RawItem, RawMethod, RawTrait, UnfinishedMethod},
     },
 };
 
@@ -35,14 +35,12 @@ pub(crate) fn fallback(input: &RawTrait, parsed: &model::Service) -> TokenStream
     let clause = &generics.where_clause;
     let items = input.items.iter().map(|item| match item {
         RawItem::Method(method) => {
-            let attrs = method
-                .attrs
-                .iter()
-                .filter(|attr| !attr.path().is_ident("rpc") && attr::in_cfg_attr(attr).is_none());
+            let attrs = without_settings(&method.attrs);
             let function = common::function(&declarable(method), method.body.as_ref());
             quote!(#(#attrs)* #function)
         }
-        RawItem::Other(tokens) | RawItem::Broken(tokens) => tokens.clone(),
+        RawItem::Unfinished(method) => unfinished(method),
+        RawItem::Other(item) => quote!(#item),
     });
     let supertraits = supertraits.iter();
     let names = service::names(vis, ident, &parsed.prefix, &ident.to_string(), &[]);
@@ -62,6 +60,74 @@ pub(crate) fn fallback(input: &RawTrait, parsed: &model::Service) -> TokenStream
             #implementations
         };
     }
+}
+
+/// Declares a method with a syntax error. The method always has a default body, so that the
+/// compiler does not miss it in the client or in the user's implementations (E0046).
+fn unfinished(method: &UnfinishedMethod) -> TokenStream {
+    let UnfinishedMethod {
+        ident,
+        generics,
+        output,
+        ..
+    } = method;
+    let attrs = without_settings(&method.attrs);
+    let arguments = with_inert_settings(&method.arguments);
+    let clause = &generics.where_clause;
+    let body = match (&method.body, output) {
+        (Some(body), _) => quote!(#body),
+        (None, syn::Type::ImplTrait(_)) => quote!({ async { ::core::unreachable!() } }),
+        (None, _) => quote!({ ::core::unreachable!() }),
+    };
+    let rest = if method.is_async {
+        let send = generics
+            .params
+            .is_empty()
+            .then(|| quote!(+ ::core::marker::Send));
+        quote!(impl ::core::future::Future<Output = #output> #send #clause { async move #body })
+    } else {
+        quote!(#output #clause #body)
+    };
+    quote!(#(#attrs)* #[allow(unused)] fn #ident #generics #arguments -> #rest)
+}
+
+/// Returns the attributes of a method, except those that only the macro knows.
+fn without_settings(attrs: &[Attribute]) -> impl Iterator<Item = &Attribute> {
+    attrs
+        .iter()
+        .filter(|attr| !attr.path().is_ident("rpc") && attr::in_cfg_attr(attr).is_none())
+}
+
+/// Replaces attributes such as `#[tag(1)]` in unparsed arguments by attributes without effect.
+///
+/// The compiler omits a repeated syntax error only if its text and spans are the same. All other
+/// tokens therefore stay, including the `#`.
+fn with_inert_settings(arguments: &Group) -> Group {
+    let mut tokens: Vec<TokenTree> = arguments.stream().into_iter().collect();
+    let mut is_changed = false;
+    for at in 0..tokens.len() {
+        if let [TokenTree::Punct(hash), TokenTree::Group(attr), ..] = &mut tokens[at..]
+            && hash.as_char() == '#'
+            && let Some(TokenTree::Ident(name)) = attr.stream().into_iter().next()
+            && ARGUMENT_SETTINGS.iter().any(|setting| name == setting)
+        {
+            *attr = with_content(attr, quote!(cfg(true)));
+            is_changed = true;
+        }
+    }
+    if is_changed {
+        with_content(arguments, tokens.into_iter().collect())
+    } else {
+        arguments.clone()
+    }
+}
+
+/// Replaces the content of a group. A new group has one span for both delimiters, and syntax errors
+/// usually point at the closing delimiter.
+fn with_content(group: &Group, content: TokenStream) -> Group {
+    let mut new = Group::new(group.delimiter(), content);
+    new.set_span(group.span_close());
+    new
 }
 
 /// Generates stubs of the implementations of the marker type and the client, as far as the mistakes allow.
@@ -108,8 +174,7 @@ fn stub(input: &RawTrait, client: &Ident) -> Option<TokenStream> {
         let method = match item {
             RawItem::Method(method) => method,
             RawItem::Other(_) => return None,
-            // The user may still be typing this item. The other items get their stubs.
-            RawItem::Broken(_) => continue,
+            RawItem::Unfinished(_) => continue,
         };
         if method.body.is_some() {
             continue;
@@ -156,7 +221,7 @@ fn declarable(method: &RawMethod) -> syn::Signature {
     for input in &mut signature.inputs {
         if let FnArg::Typed(argument) = input {
             argument.attrs.retain(|attr| {
-                !["tag", "convert", "prost", "rpc", "doc"]
+                !ARGUMENT_SETTINGS
                     .iter()
                     .any(|name| attr.path().is_ident(name))
             });
@@ -201,3 +266,6 @@ fn returns_impl(output: &ReturnType) -> bool {
     find.visit_return_type(output);
     find.0
 }
+
+/// Attributes that the compiler does not accept on an argument.
+const ARGUMENT_SETTINGS: [&str; 5] = ["tag", "convert", "prost", "rpc", "doc"];

@@ -1,5 +1,6 @@
-//! Parses the trait into the model. `raw` reads the syntax, including incomplete code. `service`, `method`, `arguments` and `request`
-//! validate the trait, and `types` recognises types with a special meaning.
+//! Parses the trait into the model. `raw` reads the syntax, and `unfinished` recovers from syntax
+//! errors. `service`, `method`, `arguments` and `request` validate the trait, and `types`
+//! recognises types with a special meaning.
 
 mod arguments;
 mod method;
@@ -7,6 +8,7 @@ mod raw;
 mod request;
 mod service;
 mod types;
+mod unfinished;
 
 pub(crate) use raw::raw_trait;
 pub(crate) use service::service;

@@ -1,15 +1,15 @@
-//! Parses the syntax of the trait without validating the service. Items with syntax errors are kept as tokens, so that editors can still
-//! analyse them. Bodies of methods are not parsed.
+//! Parses the syntax of the trait without validating the service. Bodies of methods are not parsed.
 
-use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
-use quote::{ToTokens, quote};
+use proc_macro2::{Group, TokenStream, TokenTree};
+use quote::quote;
 use syn::{
-    Attribute, Generics, Signature, Token, TypeParamBound, Visibility, braced,
+    Attribute, FnArg, Generics, Pat, Signature, Token, TypeParamBound, Visibility, braced,
     parse::{ParseStream, Parser, discouraged::Speculative},
     punctuated::Punctuated,
     token,
 };
 
+use super::unfinished;
 use crate::{
     errors::Errors,
     service::raw::{RawItem, RawMethod, RawTrait},
@@ -63,7 +63,12 @@ fn trait_item(input: ParseStream, errors: &Errors) -> syn::Result<Option<RawTrai
     attrs.extend(content.call(Attribute::parse_inner)?);
     let mut items = Vec::new();
     while !content.is_empty() {
-        items.push(trait_member(&content, errors)?);
+        items.extend(trait_member(&content, errors)?);
+    }
+    // After a method without `fn`, the compiler skips the items below the trait and passes them too.
+    if !input.is_empty() {
+        errors.syntax(input.error("expected the end of the trait"));
+        input.parse::<TokenStream>()?;
     }
     Ok(Some(RawTrait {
         attrs,
@@ -76,43 +81,44 @@ fn trait_item(input: ParseStream, errors: &Errors) -> syn::Result<Option<RawTrai
     }))
 }
 
-fn trait_member(input: ParseStream, errors: &Errors) -> syn::Result<RawItem> {
+/// Parses the next item. Returns `None` if a syntax error has made the item unreadable.
+fn trait_member(input: ParseStream, errors: &Errors) -> syn::Result<Option<RawItem>> {
     let fork = input.fork();
-    let mut broken = false;
-    match method(&fork, errors) {
-        Ok(method) => {
+    match complete_member(&fork) {
+        Ok(item) => {
             input.advance_to(&fork);
-            if let Some(method) = method {
-                return Ok(RawItem::Method(Box::new(method)));
-            }
+            Ok(Some(item))
         }
         Err(error) => {
             errors.syntax(error);
-            broken = true;
+            Ok(unfinished::item(input)?.map(|method| RawItem::Unfinished(Box::new(method))))
         }
     }
-    let mut tokens = TokenStream::new();
-    while !input.is_empty() {
-        let tree: TokenTree = input.parse()?;
-        let ends = match &tree {
-            TokenTree::Punct(punct) => punct.as_char() == ';',
-            TokenTree::Group(group) => group.delimiter() == Delimiter::Brace,
-            _ => false,
-        };
-        tree.to_tokens(&mut tokens);
-        if ends {
-            break;
-        }
-    }
-    Ok(if broken {
-        RawItem::Broken(tokens)
-    } else {
-        RawItem::Other(tokens)
-    })
 }
 
-/// Parses a method. Returns `None` if the next item is not a method. If only the semicolon is missing, returns the method nevertheless.
-fn method(input: ParseStream, errors: &Errors) -> syn::Result<Option<RawMethod>> {
+/// Parses an item, and also fails for two syntax errors that syn lets pass.
+fn complete_member(input: ParseStream) -> syn::Result<RawItem> {
+    let start = input.fork();
+    member(input)?;
+    let mut tokens = TokenStream::new();
+    while start.cursor() < input.cursor() {
+        tokens.extend([start.parse::<TokenTree>()?]);
+    }
+    // syn reports surplus tokens in a group, as in `(u8 u8)`, only at the end of its input.
+    let alone = |input: ParseStream| Ok((member(input)?, input.parse::<TokenStream>()?));
+    let (item, _) = alone.parse2(tokens.clone())?;
+    // syn reads a type without a name, such as `Vec<u8>`, as `_: Vec<u8>`.
+    let is_unnamed =
+        |it: &&FnArg| matches!(it, FnArg::Typed(it) if matches!(*it.pat, Pat::Wild(_)));
+    if let RawItem::Method(method) = &item
+        && method.signature.inputs.iter().filter(is_unnamed).count() > underscores(tokens)
+    {
+        return Err(input.error("expected the name of an argument"));
+    }
+    Ok(item)
+}
+
+fn member(input: ParseStream) -> syn::Result<RawItem> {
     let attrs = input.call(Attribute::parse_outer)?;
     let vis: Visibility = input.parse()?;
     let function = input.peek(Token![async])
@@ -125,28 +131,30 @@ fn method(input: ParseStream, errors: &Errors) -> syn::Result<Option<RawMethod>>
                 || input.peek2(Token![unsafe])
                 || input.peek2(Token![extern])));
     if !function {
-        return Ok(None);
+        return input.parse().map(RawItem::Other);
     }
     let signature: Signature = input.parse()?;
     let body = if input.peek(token::Brace) {
         Some(input.parse::<Group>()?)
     } else {
-        if let Err(error) = input.parse::<Token![;]>() {
-            let is_next = input.is_empty()
-                || input.peek(Token![#])
-                || input.peek(Token![async])
-                || input.peek(Token![fn]);
-            if !is_next {
-                return Err(error);
-            }
-            errors.syntax(error);
-        }
+        input.parse::<Token![;]>()?;
         None
     };
-    Ok(Some(RawMethod {
+    Ok(RawItem::Method(Box::new(RawMethod {
         attrs,
         vis,
         signature,
         body,
-    }))
+    })))
+}
+
+fn underscores(tokens: TokenStream) -> usize {
+    tokens
+        .into_iter()
+        .map(|token| match token {
+            TokenTree::Ident(ident) => usize::from(ident == "_"),
+            TokenTree::Group(group) => underscores(group.stream()),
+            _ => 0,
+        })
+        .sum()
 }

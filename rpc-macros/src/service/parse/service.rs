@@ -30,11 +30,11 @@ pub(crate) fn service(input: &RawTrait, settings: TokenStream, errors: &Errors) 
         .iter()
         .filter_map(|item| match item {
             RawItem::Method(raw) => super::method::method(raw, errors),
-            RawItem::Other(tokens) => {
-                refuse_item(tokens, errors);
+            RawItem::Other(item) => {
+                refuse_item(item, errors);
                 None
             }
-            RawItem::Broken(_) => None,
+            RawItem::Unfinished(_) => None,
         })
         .collect::<Vec<_>>();
     let name = settings.name.unwrap_or(rust_name);
@@ -111,11 +111,7 @@ fn check_trait(input: &RawTrait, errors: &Errors) {
 }
 
 /// Reports an item that is not a method.
-fn refuse_item(tokens: &TokenStream, errors: &Errors) {
-    let item = match syn::parse2::<syn::TraitItem>(tokens.clone()) {
-        Ok(item) => item,
-        Err(error) => return errors.push(error),
-    };
+fn refuse_item(item: &syn::TraitItem, errors: &Errors) {
     match item {
         syn::TraitItem::Type(item) => errors.at(
             item.to_token_stream(),
@@ -132,7 +128,7 @@ fn refuse_item(tokens: &TokenStream, errors: &Errors) {
             item.to_token_stream(),
             "a service has only methods, and macros in the trait are not expanded: write out the methods",
         ),
-        _ => errors.at(tokens, "a service has only methods, like `async fn greet(&self, name: String) -> Result<String>;`"),
+        _ => errors.at(item, "a service has only methods, like `async fn greet(&self, name: String) -> Result<String>;`"),
     }
 }
 
