@@ -36,41 +36,69 @@
 //!
 //! **Start with the [guide].** It also has [tables for users of tonic, tarpc and irpc](guide::migrating).
 //!
-//! # Concepts
+//! # What most programs need
+//!
+//! These twenty items cover most programs, together with the builders and handles that they return.
+//!
+//! | Task | Item | Purpose |
+//! |---|---|---|
+//! | [Declare](guide::declaring) | [`#[iroh_service]`](macro@iroh_service) | generates the client and the server of a trait |
+//! | | [`#[message]`](macro@message) | makes a struct or an enum usable in calls |
+//! | | [`Streaming`] | a stream as an argument or a result |
+//! | [Serve](guide::connecting) | [`serve`] | starts a server on iroh, gRPC or both |
+//! | | [`Router`] | combines services and their middleware |
+//! | | [`Context`] | the caller, deadline and metadata of a call, for its handler |
+//! | [Call](guide::connecting) | [`ConnectClient`] | provides `GreeterClient::connect` |
+//! | | [`connect`] | opens a channel that several clients can share |
+//! | | [`Channel`] | carries the calls of a client, on any transport |
+//! | | [`CallOptions`] | sets the deadline, metadata and priority of calls |
+//! | | [`Group`] | calls one or all of several servers |
+//! | [Handle errors](guide::errors) | [`Result`] | the return type of a method |
+//! | | [`Status`] | the error of a call: a code, a message and optional typed details |
+//! | | [`Code`] | the status codes of gRPC |
+//! | | [`#[derive(RpcError)]`](macro@RpcError) | sends your own error enum to the caller |
+//! | [Authorize](guide::middleware) | [`Authorize`](middleware::Authorize) | permits or refuses each call |
+//! | | [`Peer`] | the identity of a caller |
+//! | [Track peers](guide::peers) | [`ConnectedPeers`](peers::ConnectedPeers) | lists and calls the clients of a server |
+//! | | [`Session`](peers::Session) | one connection, with the values that handlers keep for it |
+//! | [Test](guide::testing) | [`Memory`] | calls services without a network |
+//!
+//! Dropping the future or the stream of a call cancels the call on both sides.
+//!
+//! # The layer below
+//!
+//! All other items are the layer below. Use them to change a default, to observe a server, or to
+//! write middleware, transports and tools.
 //!
 //! Everything that can carry a call implements [`Dispatch`]: the client of each transport, generated servers, the [`Router`], connection
 //! pools and middleware. These parts can therefore be combined freely, and unary and streaming calls take the same path through them.
 //!
-//! A failed call returns a [`Status`]: a gRPC status [`Code`], a message, and optional typed details. Dropping the future or the stream of
-//! a call cancels the call on both sides.
-//!
-//! # Modules
-//!
-//! | Module | Contents |
-//! |---|---|
-//! | [`message`](mod@message) | the types that can be arguments and results of a call, and their encoding |
-//! | [`call`] | requests, responses, streams, and the [`Context`] of a handler |
-//! | [`client`] | [`CallOptions`]: deadline, metadata and priority of a call |
-//! | [`server`] | the [`Router`] and the servers of single services |
-//! | [`setup`] | `serve` and [`connect`]: servers and clients in one expression |
-//! | [`peers`] | connected peers, their state, and calls to them |
-//! | `discovery` | servers on the local network |
-//! | [`transport`] | in memory, iroh and gRPC |
-//! | [`pool`] | [`Pool`]: reuses connections to peers, reconnects and retries |
-//! | [`middleware`] | layers for deadlines, limits, retries, authorization, tracing and metrics |
-//! | [`runner`] | serves on both networks, and moves a service from one network to the other without losing calls |
-//! | [`observe`] | metrics in the Prometheus text format, and the propagation of traces |
-//! | [`method`] | descriptors of services and methods, and the `.proto` text of a service |
-//! | [`dispatch`] | the traits [`Dispatch`], [`Layer`] and [`Connect`], for new transports and middleware |
-//! | [`reflection`] | describes services to tools, on every transport |
-//! | `transcode` | converts between encoded messages and proto3 JSON |
-//! | `testing` | a conformance suite and fault injection for transports |
+//! | Task | Module | Contents |
+//! |---|---|---|
+//! | Configure | [`setup`] | the builders and handles of [`serve`] and [`connect`] |
+//! | | [`middleware`] | layers for deadlines, limits, retries, authorization, tracing and metrics |
+//! | | [`transport`] | in memory, iroh and gRPC, with their settings |
+//! | | [`pool`], [`backoff`] | reuse of connections, and delays between attempts |
+//! | | [`runner`] | serves on both networks, and moves a service between them without losing calls |
+//! | | `discovery` | servers on the local network (feature `mdns`) |
+//! | Observe and test | [`observe`] | metrics in the Prometheus text format, and the propagation of traces |
+//! | | [`inspect`] | the connections, calls and limits of a running server |
+//! | | [`peers`] | events and states of connections |
+//! | | `testing` | simulation, injected faults, and a conformance suite for transports |
+//! | Extend | [`dispatch`] | the traits [`Dispatch`], [`Layer`] and [`Connect`] |
+//! | | [`call`], [`metadata`], [`status`], [`code`] | requests, responses and their parts |
+//! | | [`client`], [`server`] | the base of generated clients and servers |
+//! | | [`message`](mod@message), [`codec`] | the types that calls can send, and their encodings |
+//! | Write tools | [`method`] | descriptors of services and methods, and the `.proto` text of a service |
+//! | | [`reflection`] | describes services to tools, on every transport |
+//! | | `transcode` | converts between encoded messages and proto3 JSON |
 //!
 //! # Cargo features
 //!
 //! | Feature | Adds |
 //! |---|---|
 //! | `iroh` (default) | calls over iroh |
+//! | `relay-fallback` (default) | uses the relay while UDP is throttled |
 //! | `grpc` | calls over gRPC |
 //! | `grpc-tls` | TLS and mutual TLS for gRPC servers and clients |
 //! | `compression`, `grpc-compression` | gzip and zstd; the second feature also enables `grpc` |
@@ -87,7 +115,9 @@
 //! # Platforms
 //!
 //! The tests run on Linux (x86-64), and in Chromium for [browsers](guide::browsers). The README lists the checks for other platforms.
-
+//!
+// `serve` exists only with a network transport.
+#![cfg_attr(not(any(feature = "iroh", feature = "grpc")), doc = "[`serve`]: setup")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Lints ignore the macros of `codegen` in all crates but this one. The macros cannot allow lints, because users may forbid them.
 #![allow(clippy::needless_pub_self)]
