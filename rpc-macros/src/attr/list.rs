@@ -185,7 +185,7 @@ pub(super) fn unknown(what: &str, name: &impl Display, known: &[&str]) -> String
     let name = name.to_string();
     let meant = known
         .iter()
-        .map(|known| (distance(&name, known), known))
+        .map(|known| (strsim::levenshtein(&name, known), known))
         .filter(|(distance, known)| *distance <= 1 + known.len() / 4)
         .min();
     let list = known
@@ -200,21 +200,6 @@ pub(super) fn unknown(what: &str, name: &impl Display, known: &[&str]) -> String
         }
         None => format!("unknown {what} `{name}`: expected {one_of}{list}"),
     }
-}
-
-/// Returns the Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.chars().count()).collect();
-    for (i, a) in a.chars().enumerate() {
-        let mut diagonal = i;
-        row[0] = i + 1;
-        for (j, b) in b.chars().enumerate() {
-            let substituted = diagonal + usize::from(a != b);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]
