@@ -59,6 +59,12 @@ fn compare(args: &[&str]) -> Outcome<()> {
     let options = Options::parse(&words, &names, &own)?;
     let stacks: Option<String> = options.value("--stacks")?;
     let stacks: Vec<_> = stacks.as_deref().unwrap_or(STACKS).split(',').collect();
+    if let Some(stack) = stacks
+        .iter()
+        .find(|it| !matches!(it.split_once('-'), Some(("ours" | "grpc" | "tonic", _))))
+    {
+        return Err(format!("unknown stack `{stack}`; expected names such as {STACKS}").into());
+    }
     let seconds: u64 = options.value("--seconds")?.unwrap_or(20);
     let rounds: usize = options.value("--rounds")?.unwrap_or(1);
     if !options.has("--list") && !lab::open() {
