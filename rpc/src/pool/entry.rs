@@ -354,7 +354,7 @@ impl<C: Connect> Entry<C> {
         let (peer, mut why) = (format!("{:?}", self.peer), reason.message().to_owned());
         if !why.contains(&peer) {
             why = if Refused::is_source_of(reason) {
-                format!("{peer} refuses this client: {why}")
+                format!("the server {peer} refuses this client: {why}")
             } else {
                 format!("cannot reach {peer}: {why}")
             };

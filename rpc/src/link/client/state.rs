@@ -306,7 +306,7 @@ impl<L: Link> State<L> {
             && let Some(number @ 1..=16) = code.checked_sub(REFUSED_CODE.into())
         {
             let message = format!(
-                "{} refuses this client: {}",
+                "the server {} refuses this client: {}",
                 self.link.peer(),
                 OneLine(reason)
             );
