@@ -63,6 +63,8 @@ impl Proxy {
         } else {
             format!("http://{value}")
         };
+        // The matcher ends the credentials at the first `@`, and takes their rest for the address.
+        let url = url.replacen('@', "%40", url.matches('@').count().saturating_sub(1));
         let is_valid = |it: &Intercept| {
             let uri = it.uri();
             let port = uri
@@ -130,6 +132,14 @@ mod tests {
             Ok(proxy) => proxy.map_or_else(|| "direct".to_owned(), |it| it.to_string()),
             Err(error) => error,
         }
+    }
+
+    #[test]
+    fn credentials_may_contain_an_at_sign() {
+        let variable = |name: &str| (name == "HTTPS_PROXY").then(|| "u@a:b@c@p:1".to_owned());
+        let proxy = Proxy::find("a.example", true, variable).unwrap().unwrap();
+        assert_eq!(proxy.to_string(), "the proxy p:1 in HTTPS_PROXY");
+        assert_eq!(proxy.intercept.basic_auth().unwrap(), "Basic dUBhOmJAYw==");
     }
 
     #[test]
