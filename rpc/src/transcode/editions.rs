@@ -23,10 +23,18 @@ use crate::status::{Result, Status};
 /// proto2 file for which a [`Transcoder`](super::Transcoder) reads and writes the same bytes.
 ///
 /// # Errors
-/// Returns `INVALID_ARGUMENT` if the file is malformed or has an unknown edition.
+/// Returns `INVALID_ARGUMENT` if the file is malformed or has an unknown syntax or edition.
 pub fn decode_file(encoded: &[u8]) -> Result<FileDescriptorProto> {
     let malformed = |error| Status::invalid_argument(format!("malformed descriptor: {error}"));
     let mut file = FileDescriptorProto::decode(encoded).map_err(malformed)?;
+    // prost-reflect panics while it reports an unknown syntax.
+    if !matches!(file.syntax(), "" | "proto2" | "proto3" | "editions") {
+        return Err(Status::invalid_argument(format!(
+            "{:?} has the unknown syntax {:?}",
+            file.name(),
+            file.syntax()
+        )));
+    }
     if file.syntax() != "editions" {
         drop_generator_features(&mut file);
         file.syntax.take_if(|syntax| syntax.is_empty());
@@ -234,3 +242,15 @@ const DEFAULTS: Features = Features {
 
 /// `EDITION_2026`.
 const LAST_EDITION: i32 = 1002;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_syntax_is_refused() {
+        decode_file(b"\x62\x06proto3").unwrap();
+        let status = decode_file(b"\x62\x06proto4").unwrap_err();
+        assert!(status.message().contains("unknown syntax"), "{status}");
+    }
+}
