@@ -698,7 +698,9 @@ impl fmt::Debug for GrpcPeer {
 impl fmt::Display for GrpcPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(path) = &self.socket {
-            return write!(f, "unix:{path}");
+            // `from_str` drops two leading slashes.
+            let slashes = if path.starts_with("//") { "//" } else { "" };
+            return write!(f, "unix:{slashes}{path}");
         }
         write!(f, "{}://{}", self.scheme, self.authority)?;
         match self.address {
@@ -711,6 +713,15 @@ impl fmt::Display for GrpcPeer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn a_printed_socket_has_the_same_path() {
+        for text in ["unix:a", "unix:///a", "unix:////a"] {
+            let peer: GrpcPeer = text.parse().unwrap();
+            assert_eq!(peer.to_string().parse::<GrpcPeer>().unwrap(), peer);
+        }
+    }
 
     #[test]
     fn addresses_are_read() {
