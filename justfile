@@ -153,8 +153,6 @@ doc:
 deny *DATABASE:
     bash .ci/deny {{DATABASE}}
 
-# Fuzzes each target for SECONDS seconds, and writes new inputs to fuzz/corpus; needs `cargo install cargo-fuzz` and a C++ compiler.
-fuzz SECONDS="60":
-    cd fuzz && for target in $(RUSTC_BOOTSTRAP=1 cargo fuzz list); do \
-        RUSTC_BOOTSTRAP=1 cargo fuzz run -s none "$target" -- -max_total_time={{SECONDS}} -use_value_profile=1 || exit 1; \
-    done
+# Fuzzes each target for SECONDS seconds, under a memory limit. `just fuzz 600 text schema` selects targets.
+fuzz SECONDS="60" *TARGETS:
+    bash .ci/fuzz {{SECONDS}} {{TARGETS}}

@@ -1,0 +1,94 @@
+//! Reads files that users write: service configs, TOML, certificates and requests of the command
+//! line. The first byte selects the format.
+
+#![no_main]
+#![allow(dead_code, reason = "the included files have more than their parsers")]
+
+#[path = "../../cli/src/error.rs"]
+mod error;
+#[path = "../../node/src/config/file.rs"]
+mod file;
+#[path = "../../cli/src/input.rs"]
+mod input;
+mod support;
+#[path = "../../cli/src/text.rs"]
+mod text;
+#[path = "../../node/src/certificates/x509.rs"]
+mod x509;
+
+use std::net::SocketAddr;
+
+use blixard_rpc::{
+    NetworkConfig, SizeLimits,
+    middleware::CallPolicy,
+    runner::{RunnerConfig, ServerConfig},
+    transport::grpc::{ClientTls, ServerTls},
+};
+use serde::{Deserialize, de::IgnoredAny};
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    if let [kind, input @ ..] = data {
+        [service_config, settings, certificates, requests][usize::from(kind % 4)](input);
+    }
+});
+
+fn service_config(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    if CallPolicy::from_json(&text).is_ok() {
+        serde_json::from_str::<IgnoredAny>(text.trim_start_matches('\u{feff}')).unwrap();
+    }
+}
+
+fn settings(data: &[u8]) {
+    let (text, path) = (
+        String::from_utf8_lossy(data),
+        support::file("input.toml", data),
+    );
+    // `load` would open the files that the keys `*_file` name. An escape can hide such a key.
+    let _ = if text.contains("_file") || text.contains('\\') {
+        RunnerConfig::parse(&text, PREFIX, []).map(drop)
+    } else {
+        ServerConfig::load(Some(&path), PREFIX, &[]).map(drop)
+    }
+    .map_err(|error| error.to_string());
+    let variables = text.lines().filter_map(|it| it.split_once('='));
+    let _ = RunnerConfig::parse(
+        "",
+        PREFIX,
+        variables.map(|(name, value)| (name.into(), value.into())),
+    );
+    if let Err(mistake) = file::ConfigFile::read(&path).and_then(|it| it.parse::<Settings>()) {
+        assert!(!mistake.contains(char::is_control), "{mistake:?}");
+    }
+}
+
+/// Causes the mistakes for which a node gives hints.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    listen: SocketAddr,
+}
+
+fn certificates(data: &[u8]) {
+    // The encoded copy lets mutations reach the DER within PEM.
+    let encoded = pem::encode(&pem::Pem::new("CERTIFICATE", data));
+    for content in [data, encoded.as_bytes()] {
+        let _ = ClientTls::new(content);
+        let _ = NetworkConfig::new().relay_ca(content);
+        for fields in x509::Fields::of_pem(&String::from_utf8_lossy(content)).unwrap_or_default() {
+            assert!(x509::key_bytes(&fields.public_key).is_some());
+        }
+    }
+    let _ = ServerTls::new(CERTIFICATE, data);
+}
+
+fn requests(data: &[u8]) {
+    let path = support::file("input.json", data);
+    let mut values = input::Input::File(path).values(SizeLimits::new());
+    while let Some(Ok(value)) = values.blocking_recv() {
+        serde_json::from_str::<IgnoredAny>(value.get()).unwrap();
+    }
+}
+
+const PREFIX: &str = "FUZZED";
+const CERTIFICATE: &[u8] = include_bytes!("../../tests/stored/format-1/relays/relay-ca.pem");

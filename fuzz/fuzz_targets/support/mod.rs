@@ -1,0 +1,73 @@
+//! Helpers of the targets whose checks are not in the library.
+
+#![allow(dead_code, reason = "each target uses a part")]
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process,
+    sync::LazyLock,
+};
+
+use blixard_rpc::{Result, Router, Streaming, iroh_service};
+use tokio::runtime::{Builder, Runtime};
+
+/// Returns a temporary folder for this process. `.ci/fuzz` deletes the folder.
+pub fn folder() -> &'static Path {
+    static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
+        let path = env::temp_dir().join(format!("blixard-fuzz-{}", process::id()));
+        fs::create_dir(&path).unwrap();
+        path
+    });
+    &FOLDER
+}
+
+/// Writes a file in [`folder`], and returns its path.
+pub fn file(name: &str, content: &[u8]) -> PathBuf {
+    let path = folder().join(name);
+    // ext4 writes a truncated file to the disk when the file is closed.
+    let _ = fs::remove_file(&path);
+    fs::write(&path, content).unwrap();
+    path
+}
+
+/// Creates a runtime on which a sleep ends as soon as all tasks wait.
+pub fn runtime() -> Runtime {
+    Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap()
+}
+
+pub fn router() -> Router {
+    Router::new().add(EchoServer::new(Mirror))
+}
+
+#[iroh_service(package = "fuzz.v1")]
+pub trait Echo {
+    #[rpc(no_side_effects)]
+    async fn get(&self, text: String) -> Result<String>;
+    async fn list(&self, text: String) -> Result<Streaming<String>>;
+    async fn chat(&self, texts: Streaming<String>) -> Result<Streaming<String>>;
+    #[rpc(oneway)]
+    async fn note(&self, text: String);
+}
+
+struct Mirror;
+
+impl Echo for Mirror {
+    async fn get(&self, text: String) -> Result<String> {
+        Ok(text)
+    }
+
+    async fn list(&self, text: String) -> Result<Streaming<String>> {
+        Ok(Streaming::from_iter([text.clone(), text]))
+    }
+
+    async fn chat(&self, texts: Streaming<String>) -> Result<Streaming<String>> {
+        Ok(texts)
+    }
+
+    async fn note(&self, _: String) {}
+}
