@@ -20,5 +20,6 @@ pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata};
 pub(crate) use encoded::Encoded;
 pub use encoding::Encoding;
+#[cfg(feature = "grpc")]
 pub(crate) use encoding::Wish;
 pub use streaming::Streaming;
