@@ -58,11 +58,13 @@ async fn hung_calls_and_traffic_appear_on_both_transports_as_plain_text() {
         .await
         .unwrap();
     user.set("TICKET", server.ticket());
-    for (target, transport, path) in [
-        (server.ticket(), "iroh", "/a/Hang\u{1b}[2J\nforged"),
-        (server.grpc_url().unwrap(), "grpc", "/a/Hang"),
+    // iroh may move a client to any address to which it is bound.
+    let on_loopback = connect(server.ticket()).endpoint(blixard_harness::net::endpoint().await);
+    for (connecting, transport, path) in [
+        (on_loopback, "iroh", "/a/Hang\u{1b}[2J\nforged"),
+        (connect(server.grpc_url().unwrap()), "grpc", "/a/Hang"),
     ] {
-        let channel = connect(target).await.unwrap();
+        let channel = connecting.await.unwrap();
         tokio::spawn(async move {
             channel
                 .dispatch(Request::by_path(
