@@ -277,6 +277,37 @@ fn a_first_call_waits_for_an_outage_but_not_for_a_closed_port() {
 }
 
 #[test]
+#[ignore = "needs an idle machine; `just network` runs it"]
+fn a_waiting_call_bypasses_a_dead_relay() {
+    let check = |is_killed| {
+        let mut pair = Pair::new(Nat::None, true);
+        let calls = pair
+            .client
+            .start(&format!("roamer wait {} 36000", pair.ticket));
+        assert_eq!(calls.line(), "calling");
+        let began = Instant::now();
+        sleep(Duration::from_secs(8));
+        pair.client.block("");
+        if is_killed {
+            pair.relay = None;
+        }
+        sleep(Duration::from_secs(22));
+        pair.client.heal();
+        if !is_killed {
+            pair.client.block("meta l4proto tcp");
+        }
+        assert_eq!(calls.line(), "Ok(())");
+        assert!(began.elapsed() < Duration::from_secs(46), "{is_killed}");
+    };
+    in_lab(&["iroh-relay"], || {
+        scope(|scope| {
+            scope.spawn(|| check(true));
+            check(false);
+        });
+    });
+}
+
+#[test]
 #[ignore = "takes minutes; `just network` runs it"]
 fn calls_survive_an_outage_without_their_relay() {
     in_lab(&["iroh-relay"], || {

@@ -13,6 +13,9 @@ use crate::platform::{limit_to_one_hop, sleep};
 const INTERVAL: Duration = Duration::from_millis(50);
 pub(super) const PROBES: u32 = 16;
 
+/// Number of intervals for an answer, which suffice for a round trip of over a second.
+const ANSWER_POLLS: u32 = 24;
+
 /// Returns whether the host at `address` reports that no process has opened this port, which is the case after the process was killed.
 ///
 /// Routers and their firewalls answer in the same way for a live process, so the probes cannot pass a
@@ -25,6 +28,26 @@ pub(super) async fn is_closed(address: SocketAddr, probes: u32) -> bool {
 /// Returns whether the port is closed or has no route. An attempt to connect over TCP would then fail.
 pub(super) async fn is_refused(address: SocketAddr) -> bool {
     probe(address, PROBES, false).await.is_err()
+}
+
+/// Returns whether a server answers an unknown version of QUIC, for which it keeps no state (RFC 9000, section 6).
+///
+/// # Errors
+/// Fails if a host or a firewall rejects the packet.
+pub(super) async fn speaks_quic(address: SocketAddr) -> io::Result<bool> {
+    let socket = connected(address)?;
+    // A long header with a reserved version and a connection id of eight bytes.
+    let mut packet = [0; 1200];
+    packet[..6].copy_from_slice(&[0xc0, 0x0a, 0x0a, 0x0a, 0x0a, 8]);
+    socket.send(&packet)?;
+    for _ in 0..ANSWER_POLLS {
+        sleep(INTERVAL).await;
+        match socket.recv(&mut packet) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            answer => return answer.map(|_| true),
+        }
+    }
+    Ok(false)
 }
 
 async fn probe(address: SocketAddr, probes: u32, is_neighbour: bool) -> io::Result<()> {

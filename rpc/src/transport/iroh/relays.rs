@@ -3,7 +3,7 @@
 //! iroh skips a relay that fails its probe without reporting the cause, so this module connects to
 //! the relay itself.
 
-use std::{collections::BTreeSet, error::Error as _, time::Duration};
+use std::{collections::BTreeSet, error::Error as _, io::ErrorKind, time::Duration};
 
 use futures_util::future::join_all;
 use iroh::{Endpoint, EndpointAddr, RelayUrl, SecretKey, Watcher as _, endpoint::RelayStatus};
@@ -92,12 +92,7 @@ impl NetworkConfig {
             let mut working = None;
             let mut answering = None;
             for (relay, checked) in relays.iter().zip(join_all(checks).await) {
-                // A relay that admits a list of keys refuses only the check.
-                let cause = checked
-                    .as_ref()
-                    .err()
-                    .and_then(|it| it.source()?.downcast_ref());
-                if checked.is_ok() || cause.is_some_and(is_denial) {
+                if RelayHealth::of(&checked) == RelayHealth::Working {
                     answering = Some(&relay.url);
                 }
                 match checked {
@@ -198,6 +193,32 @@ async fn visit(
     select! {
         () = endpoint.online() => true,
         () = stay => false,
+    }
+}
+
+/// Result of the check of a relay, whatever keys and tokens it admits.
+#[derive(PartialEq, Eq)]
+pub(super) enum RelayHealth {
+    Working,
+    /// Its host or a proxy answers instead.
+    Refusing,
+    Unreachable,
+}
+
+impl RelayHealth {
+    pub(super) fn of(checked: &Result<()>) -> Self {
+        let Err(fault) = checked else {
+            return Self::Working;
+        };
+        match fault.source().and_then(|it| it.downcast_ref()) {
+            Some(error) if is_denial(error) => Self::Working,
+            Some(ConnectError::Dial {
+                source: DialError::Io { source, .. },
+                ..
+            }) if source.kind() == ErrorKind::ConnectionRefused => Self::Refusing,
+            _ if is_rejection(fault) => Self::Refusing,
+            _ => Self::Unreachable,
+        }
     }
 }
 

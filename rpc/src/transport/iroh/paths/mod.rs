@@ -1,5 +1,6 @@
 //! The choice between a direct path and a relay, where the defaults of iroh let calls hang.
 
+mod bypass;
 mod reminders;
 #[cfg(feature = "relay-fallback")]
 mod selector;

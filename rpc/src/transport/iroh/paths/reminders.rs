@@ -3,11 +3,13 @@
 //! iroh opens, selects and closes all paths. But it selects only when a path or a connection is added or
 //! removed, and it tries a lost direct path once a minute (`remote_state.rs` of iroh 1.4).
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use iroh::endpoint::Connection;
+use iroh::{TransportAddr, endpoint::Connection};
+use tokio_util::task::AbortOnDropHandle;
 
+use super::bypass::bypass;
 use crate::platform::{Instant, sleep, spawn, timeout};
 use crate::transport::iroh::{
     congestion::{SLOW_RATE, make_room},
@@ -16,7 +18,9 @@ use crate::transport::iroh::{
 
 #[derive(Debug, Default)]
 pub(crate) struct Reminders {
-    was_direct: bool,
+    /// Address of the last direct path that was selected.
+    direct: Option<SocketAddr>,
+    bypass: Option<AbortOnDropHandle<()>>,
     /// Number of the server's requests for a selection that were handled.
     requests: u64,
     /// Number of reminders without the expected effect.
@@ -37,10 +41,16 @@ impl Reminders {
             return false;
         };
         let is_direct = paths.iter().any(|it| it.is_ip());
-        self.was_direct |= is_direct;
-        if let Some((endpoint, _)) = dialled.filter(|_| is_silent && self.was_direct && !is_direct)
-        {
-            endpoint.punch_holes();
+        self.bypass.take_if(|it| it.is_finished());
+        match (selected.remote_addr(), self.direct, dialled) {
+            (TransportAddr::Ip(address), ..) => self.direct = Some(*address),
+            (TransportAddr::Relay(relay), Some(direct), Some((endpoint, _)))
+                if is_silent && !is_direct && self.bypass.is_none() =>
+            {
+                let task = bypass(endpoint.clone(), connection.clone(), direct, relay.clone());
+                self.bypass = Some(AbortOnDropHandle::new(spawn(task)));
+            }
+            _ => {}
         }
         if is_direct && !is_silent && paths.iter().any(|it| it.is_relay()) {
             let rates = paths
