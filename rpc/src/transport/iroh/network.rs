@@ -207,7 +207,7 @@ impl NetworkConfig {
             return builder;
         }
         #[cfg(feature = "relay-fallback")]
-        let builder = builder.path_selector(std::sync::Arc::new(super::paths::Selector));
+        let builder = builder.path_selector(std::sync::Arc::new(super::congestion::Selector));
         // Loading the certificates of the system takes milliseconds, and only relays need them.
         let mut roots = system_roots();
         roots.extend(self.roots.iter().cloned());

@@ -104,8 +104,20 @@ impl Meter {
     }
 }
 
+/// Returns whether data should take the relay, given each path's kind and bits per second.
+///
+/// A throttled path looks like a slow link. The relay is therefore tried, and kept unless it is slow too.
+pub(crate) fn prefers_relay(paths: impl Iterator<Item = (bool, Option<u64>)>) -> bool {
+    let mut rates = [None; 2];
+    for (is_relay, rate) in paths {
+        rate.inspect(|it| *rates[usize::from(is_relay)].get_or_insert(0) += it);
+    }
+    let [direct, relay]: [Option<u64>; 2] = rates;
+    direct.is_some_and(|direct| direct < SLOW_RATE && relay.is_none_or(|it| it > 2 * direct))
+}
+
 /// Bits per second below which a direct path may be throttled.
-pub(crate) const SLOW_RATE: u64 = 512_000;
+pub(super) const SLOW_RATE: u64 = 512_000;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
@@ -143,6 +155,22 @@ mod tests {
             }
         }
         meter.rate()
+    }
+
+    #[test]
+    fn the_relay_is_kept_only_if_it_is_much_faster_than_a_slow_path() {
+        for (direct, relay, expected) in [
+            (None, None, false),
+            (Some(32_000), None, true),
+            (Some(32_000), Some(4_000_000), true),
+            (Some(64_000), Some(70_000), false),
+            (Some(600_000), Some(4_000_000), false),
+        ] {
+            assert_eq!(
+                prefers_relay([(false, direct), (false, None), (true, relay)].into_iter()),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -1,17 +1,21 @@
-//! [`Congestion`]: the choice of the congestion control.
+//! [`Congestion`]: the choice of the congestion control, and of a path by its rate.
 
 mod bbr;
 mod ceiling;
 mod meter;
 mod persist;
+#[cfg(feature = "relay-fallback")]
+mod selector;
 
 use std::{str::FromStr, sync::Arc};
 
 use iroh::endpoint::ControllerFactory;
 use noq_proto::congestion::{Bbr3Config, CubicConfig};
 
+#[cfg(feature = "relay-fallback")]
+pub(super) use self::selector::Selector;
 use self::{bbr::BbrFactory, persist::PersistFactory};
-pub(super) use self::{meter::SLOW_RATE, persist::make_room};
+pub(super) use self::{meter::prefers_relay, persist::make_room};
 use crate::status::{Result, Status};
 
 /// Algorithm that determines how fast a peer sends. Parses from its name in lower case.

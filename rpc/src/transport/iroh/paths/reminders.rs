@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::bypass::bypass;
 use crate::platform::{Instant, sleep, spawn, timeout};
 use crate::transport::iroh::{
-    congestion::{SLOW_RATE, make_room},
+    congestion::{make_room, prefers_relay},
     handle::{Dial, EndpointHandle},
 };
 
@@ -104,37 +104,4 @@ impl Reminders {
     }
 }
 
-/// Returns whether data should take the relay, given each path's kind and bits per second.
-///
-/// A throttled path looks like a slow link. The relay is therefore tried, and kept unless it is slow too.
-pub(super) fn prefers_relay(paths: impl Iterator<Item = (bool, Option<u64>)>) -> bool {
-    let mut rates = [None; 2];
-    for (is_relay, rate) in paths {
-        rate.inspect(|it| *rates[usize::from(is_relay)].get_or_insert(0) += it);
-    }
-    let [direct, relay]: [Option<u64>; 2] = rates;
-    direct.is_some_and(|direct| direct < SLOW_RATE && relay.is_none_or(|it| it > 2 * direct))
-}
-
 const PAUSE: Duration = Duration::from_secs(3);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_relay_is_kept_only_if_it_is_much_faster_than_a_slow_path() {
-        for (direct, relay, expected) in [
-            (None, None, false),
-            (Some(32_000), None, true),
-            (Some(32_000), Some(4_000_000), true),
-            (Some(64_000), Some(70_000), false),
-            (Some(600_000), Some(4_000_000), false),
-        ] {
-            assert_eq!(
-                prefers_relay([(false, direct), (false, None), (true, relay)].into_iter()),
-                expected
-            );
-        }
-    }
-}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use iroh::endpoint::transports::{PathSelection, PathSelectionContext, PathSelector};
 
-use super::reminders::prefers_relay;
+use super::meter::prefers_relay;
 
 #[derive(Debug)]
 pub(crate) struct Selector;
