@@ -20,11 +20,12 @@ use crate::platform::{QuicInstant as Instant, lock};
 /// Slows the path of this copy of a controller to a quarter of its rate, for `time`.
 ///
 /// A sender that fills a throttled path would take the room for almost every packet of a handshake.
-pub(crate) fn make_room(controller: Box<dyn Controller>, time: Duration) {
-    if let Ok(controller) = controller.into_any().downcast::<Persist>() {
-        *lock(&controller.slow_until) = Some(Instant::now() + time);
-    }
+pub(crate) fn make_room(mut controller: Box<dyn Controller>, time: Duration) {
+    controller.on_ack_frequency_update(MAKE_ROOM, time);
 }
+
+/// A threshold that QUIC cannot encode. It stands in for a downcast, which gives programs the inner controller.
+const MAKE_ROOM: u64 = u64::MAX;
 
 /// Wraps each controller of a factory.
 pub(super) struct PersistFactory(pub(super) Arc<dyn ControllerFactory + Send + Sync>);
@@ -139,7 +140,11 @@ impl Controller for Persist {
     }
 
     fn on_ack_frequency_update(&mut self, threshold: u64, max_delay: Duration) {
-        self.inner.on_ack_frequency_update(threshold, max_delay);
+        if threshold == MAKE_ROOM {
+            *lock(&self.slow_until) = Some(Instant::now() + max_delay);
+        } else {
+            self.inner.on_ack_frequency_update(threshold, max_delay);
+        }
     }
 
     fn metrics(&self) -> ControllerMetrics {
@@ -170,7 +175,7 @@ impl Controller for Persist {
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
-        self
+        self.inner.into_any()
     }
 }
 
@@ -194,13 +199,25 @@ mod tests {
             meter.on_acked(4000);
             meter.on_end_acks(now + Duration::from_secs(second), true);
         }
-        let controller = Congestion::Cubic.factory(Distance::Near).build(now, 1200);
-        let mut controller = controller.into_any().downcast::<Persist>().unwrap();
-        controller.meter = meter;
+        let controller = Persist {
+            inner: Congestion::Cubic.factory(Distance::Near).build(now, 1200),
+            in_flight_bytes: 0,
+            sent_at: now,
+            meter,
+            slow_until: Arc::default(),
+        };
         for (time, rate) in [(PAUSE * 100, Some(1000)), (Duration::ZERO, None)] {
             make_room(controller.clone_box(), time);
             assert_eq!(controller.metrics().pacing_rate, rate);
         }
+    }
+
+    #[test]
+    fn a_downcast_gives_the_controller_of_noq() {
+        let controller = Congestion::Cubic
+            .factory(Distance::Near)
+            .build(Instant::now(), 1200);
+        assert!(controller.into_any().is::<noq_proto::congestion::Cubic>());
     }
 
     #[test]
