@@ -71,7 +71,7 @@ pub(crate) fn write_within(status: &Status, sizes: SizeLimits, block: &mut Heade
     block.insert(GRPC_STATUS, HeaderValue::from(status.code().number()));
     let message = cut(status.message(), sizes);
     if !message.is_empty() {
-        let encoded = percent_encode(&message);
+        let encoded: String = percent_encode(&message).collect();
         if let Ok(value) = HeaderValue::from_maybe_shared(Bytes::from(encoded)) {
             block.insert(GRPC_MESSAGE, value);
         }
@@ -352,11 +352,9 @@ const MAX_LOGGED_BYTES: usize = 128;
 /// message fits.
 fn end_within(message: &str, mut room: usize) -> Option<usize> {
     for (at, letter) in message.char_indices() {
-        let len = if letter.is_ascii() && !must_encode(letter as u8) {
-            1
-        } else {
-            3 * letter.len_utf8()
-        };
+        let len: usize = percent_encode(letter.encode_utf8(&mut [0; 4]))
+            .map(str::len)
+            .sum();
         if len > room {
             return Some(at);
         }
@@ -365,13 +363,9 @@ fn end_within(message: &str, mut room: usize) -> Option<usize> {
     None
 }
 
-const fn must_encode(byte: u8) -> bool {
-    !matches!(byte, b' '..=b'~') || byte == b'%'
-}
-
-fn percent_encode(message: &str) -> String {
+fn percent_encode(message: &str) -> impl Iterator<Item = &str> {
     const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
-    utf8_percent_encode(message, ENCODED).collect()
+    utf8_percent_encode(message, ENCODED)
 }
 
 /// Decodes a percent-encoded message. Invalid sequences are kept as they are, so that a malformed message does not hide the error.
@@ -470,13 +464,13 @@ mod tests {
     #[test]
     fn a_message_is_cut_only_if_it_does_not_fit() {
         for letter in ["a", "%", "\n", "ä", "世", "🌍"] {
-            let bytes = percent_encode(letter).len();
+            let bytes = percent_encode(letter).collect::<String>().len();
             let fits = letter.repeat(MAX_STATUS_MESSAGE_BYTES / bytes);
             assert_eq!(round_trip(&Status::internal(&*fits)).message(), fits);
             let long = fits + letter;
             let cut = cut(&long, SizeLimits::new());
             assert!(cut.ends_with("... (cut)"), "{letter:?}");
-            let encoded = percent_encode(&cut).len();
+            let encoded = percent_encode(&cut).collect::<String>().len();
             assert!(
                 encoded <= MAX_STATUS_MESSAGE_BYTES && encoded + bytes > MAX_STATUS_MESSAGE_BYTES
             );
