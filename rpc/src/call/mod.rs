@@ -12,6 +12,7 @@ mod hook;
 mod http_caller;
 mod kept;
 mod key_id;
+mod loan;
 mod observer;
 mod panic;
 mod payload;
@@ -46,6 +47,7 @@ pub(crate) use kept::Kept;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
+pub(crate) use loan::{Lender, Loan, lend};
 pub(crate) use observer::{Observer, counted, observe};
 pub(crate) use panic::catch;
 pub use payload::Encoding;

@@ -7,23 +7,26 @@ use std::{
     mem,
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
-    sync::{Arc, Mutex},
-    task::{Context, Poll, Waker},
+    sync::Arc,
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
 
 use super::oneway::OnewayCalls;
-use crate::{call::check_metadata, connection::Destination, platform::lock};
+use crate::{call::check_metadata, connection::Destination};
 use crate::{
-    call::{Body, BodyStream, Codec, Extensions, KeepsSending, Peer, Request, Response},
+    call::{
+        Body, BodyStream, Codec, Extensions, KeepsSending, Lender, Loan, Peer, Request, Response,
+        lend,
+    },
     connection::{ChannelState, NetworkPath},
     dispatch::{BoxFuture, Channel, Dispatch},
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
     peers::{ConnectedPeers, Offer, Presence, Session},
     server::Router,
-    status::{Result, Status},
+    status::Result,
 };
 
 /// Transport within a process. Calls `inner`, typically a [`Router`](crate::Router), without a network.
@@ -204,13 +207,13 @@ impl<D: Dispatch> Memory<D> {
             if polled.is_pending()
                 && let Some(requests) = &end
             {
-                requests.look_ahead(cx);
+                look_ahead(requests, cx);
             }
             polled
         })
         .await?;
-        if let Some(end) = &end {
-            lock(&end.0).outlives_call = keeps_sending;
+        if let Some(end) = end.take_if(|_| keeps_sending) {
+            end.give_away();
         }
         if response.body.is_stream() {
             response.body = Body::stream(Responses {
@@ -329,134 +332,49 @@ impl<D> fmt::Debug for Memory<D> {
 }
 
 /// Wraps a request body so that it ends with `CANCELLED` when the returned guard is dropped, regardless of which task reads it.
-pub(super) fn cancellable(body: Body) -> (Body, EndRequests) {
-    let state = Arc::new(Mutex::new(RequestState {
-        body: Some(body),
-        first: FirstRequest::NotRequested,
-        ended: false,
-        outlives_call: false,
-        reader: None,
-    }));
-    (
-        Body::stream(Requests(Arc::clone(&state))),
-        EndRequests(state),
-    )
+pub(super) fn cancellable(body: Body) -> (Body, Lender<Requests>) {
+    let (loan, lender) = lend(Requests {
+        body,
+        is_unread: true,
+        first: Poll::Pending,
+    });
+    (Body::stream(loan), lender)
 }
 
-struct RequestState {
-    /// `None` while the body is being polled, and after the call has ended.
-    body: Option<Body>,
-    first: FirstRequest,
-    ended: bool,
-    /// Whether the requests continue after the response. See [`KeepsSending`].
-    outlives_call: bool,
-    reader: Option<Waker>,
+pub(super) struct Requests {
+    body: Body,
+    is_unread: bool,
+    /// The result of the look-ahead, until the reader takes it.
+    first: Poll<Option<Result<Bytes>>>,
 }
 
-/// State of the first request.
-enum FirstRequest {
-    NotRequested,
-    /// The reader has requested the first message, or the look-ahead found none.
-    Requested,
-    /// The first message is being polled by the look-ahead.
-    Polling,
-    /// The result of the look-ahead, which the reader has not taken yet.
-    Buffered(Option<Result<Bytes>>),
-}
-
-struct Requests(Arc<Mutex<RequestState>>);
-
-impl BodyStream for Requests {
+impl BodyStream for Loan<Requests> {
     fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        let mut state = lock(&self.0);
-        match mem::replace(&mut state.first, FirstRequest::Requested) {
-            FirstRequest::Polling => {
-                state.first = FirstRequest::Polling;
-                state.reader = Some(cx.waker().clone());
-                return Poll::Pending;
+        self.poll(cx, |it, cx| {
+            it.is_unread = false;
+            match mem::replace(&mut it.first, Poll::Pending) {
+                Poll::Pending => it.body.poll_next(cx),
+                first @ Poll::Ready(_) => first,
             }
-            FirstRequest::Buffered(first) if !state.ended => return Poll::Ready(first),
-            FirstRequest::Buffered(_) | FirstRequest::NotRequested | FirstRequest::Requested => {}
-        }
-        // The body is taken out of the lock, because it is a stream of the caller. Polling it may end this call.
-        let Some(mut body) = state.body.take() else {
-            return Poll::Ready(Some(Err(call_ended())));
-        };
-        drop(state);
-        let polled = body.poll_next(cx);
-        let mut state = lock(&self.0);
-        if state.ended {
-            drop(state);
-            return Poll::Ready(Some(Err(call_ended())));
-        }
-        state.body = Some(body);
-        if polled.is_pending() {
-            state.reader = Some(cx.waker().clone());
-        }
-        polled
+        })
+        .map(|it| it.unwrap_or_else(|ended| Some(Err(ended))))
     }
 }
 
-/// Ends the request stream when the call has ended.
-pub(super) struct EndRequests(Arc<Mutex<RequestState>>);
-
-impl EndRequests {
-    /// Polls the first request for a handler that waits without having requested it. A network transport would read the request as well, and
-    /// the client learns in this way whether its request stream has a message ready. This happens only once, because later wake-ups belong
-    /// to the reader.
-    fn look_ahead(&self, cx: &mut Context<'_>) {
-        let mut state = lock(&self.0);
-        if !matches!(state.first, FirstRequest::NotRequested) {
-            return;
-        }
-        let Some(mut body) = state.body.take() else {
-            return;
-        };
-        state.first = FirstRequest::Polling;
-        drop(state);
-        let polled = body.poll_next(cx);
-        let mut state = lock(&self.0);
-        state.first = match polled {
-            Poll::Ready(first) => FirstRequest::Buffered(first),
-            Poll::Pending => FirstRequest::Requested,
-        };
-        if !state.ended {
-            state.body = Some(body);
-        }
-        let reader = state.reader.take();
-        drop(state);
-        if let Some(reader) = reader {
-            reader.wake();
-        }
-    }
-}
-
-impl Drop for EndRequests {
-    fn drop(&mut self) {
-        let (body, reader) = {
-            let mut state = lock(&self.0);
-            if state.outlives_call {
-                return;
-            }
-            state.ended = true;
-            (state.body.take(), state.reader.take())
-        };
-        // The body is dropped outside of the lock, because it is a stream of the caller and may run arbitrary code.
-        drop(body);
-        if let Some(reader) = reader {
-            reader.wake();
-        }
-    }
-}
-
-fn call_ended() -> Status {
-    Status::cancelled("the call has ended")
+/// Polls the first request for a handler that waits without having requested it. A network transport would read the request as well, and
+/// the client learns in this way whether its request stream has a message ready. This happens only once, because later wake-ups belong
+/// to the reader.
+fn look_ahead(requests: &Lender<Requests>, cx: &mut Context<'_>) {
+    requests.change_if(
+        |it| mem::take(&mut it.is_unread),
+        |it| it.first = it.body.poll_next(cx),
+    );
 }
 
 /// Returns one message at a time, so that nothing is taken from the handler's stream before the reader requests it.
 struct Responses {
     body: Body,
-    _end: Option<EndRequests>,
+    _end: Option<Lender<Requests>>,
     _connection: Option<Arc<AssertUnwindSafe<Connection>>>,
 }
 

@@ -5,8 +5,8 @@ use std::{
     fmt,
     future::poll_fn,
     pin::Pin,
-    sync::{Arc, Mutex},
-    task::{Context, Poll, Waker},
+    sync::Arc,
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
@@ -21,10 +21,9 @@ use super::{
 };
 
 use crate::{
-    call::{KeepsSending, Peer, Request, Response},
+    call::{KeepsSending, Loan, Peer, Request, Response, lend},
     dispatch::Dispatch,
-    status::{Result, Status},
-    transport::grpc::http2::lock,
+    status::Result,
     transport::grpc::protocol::{
         Cancelled, Outbound,
         encoding::Encoding,
@@ -136,7 +135,7 @@ where
         unsent.wait(ready).await?;
         let (request, mut end) = if streams {
             let (parts, body) = request.into_parts();
-            let (body, end) = abortable(body);
+            let (body, end) = lend(body);
             (
                 http::Request::from_parts(parts, TonicBody::new(body)),
                 Some(end),
@@ -148,8 +147,8 @@ where
             .call(request)
             .await
             .map_err(|error| status::of_error(error, pending.path(), Sent::Maybe))?;
-        if let Some(end) = end.as_mut().filter(|_| keeps_sending) {
-            end.0 = None;
+        if let Some(end) = end.take_if(|_| keeps_sending) {
+            end.give_away();
         }
         pending
             .decode_response(response.map(TonicBody::new), end)
@@ -198,30 +197,8 @@ impl<S> fmt::Debug for Grpc<S> {
     }
 }
 
-/// Splits a request body into the body and a guard. Dropping the guard ends the body with an error, and HTTP/2 resets the stream.
-fn abortable(body: Outbound) -> (AbortableBody, AbortOnDrop) {
-    let shared = Arc::new(Mutex::new(AbortState {
-        body: Some(body),
-        ended: false,
-        sender: None,
-    }));
-    (
-        AbortableBody(Arc::clone(&shared)),
-        AbortOnDrop(Some(shared)),
-    )
-}
-
-struct AbortState {
-    /// `None` while the body is being polled, and after the call has ended.
-    body: Option<Outbound>,
-    ended: bool,
-    /// Waker of the task that sends the body.
-    sender: Option<Waker>,
-}
-
-struct AbortableBody(Arc<Mutex<AbortState>>);
-
-impl HttpBody for AbortableBody {
+/// The error at the end of the call makes HTTP/2 reset the stream.
+impl HttpBody for Loan<Outbound> {
     type Data = Bytes;
     type Error = Cancelled;
 
@@ -229,50 +206,11 @@ impl HttpBody for AbortableBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Cancelled>>> {
-        // The body is taken out, so that the lock is not held while it is polled: the caller's stream may drop the guard of this very call.
-        let Some(mut body) = lock(&self.0).body.take() else {
-            return Poll::Ready(Some(Err(call_ended())));
-        };
-        let polled = Pin::new(&mut body).poll_frame(cx);
-        let mut shared = lock(&self.0);
-        if shared.ended {
-            drop(shared);
-            return Poll::Ready(Some(Err(call_ended())));
-        }
-        if polled.is_pending() {
-            shared.sender = Some(cx.waker().clone());
-        }
-        shared.body = Some(body);
-        polled
+        self.poll(cx, |body, cx| Pin::new(body).poll_frame(cx))
+            .map(|it| it.unwrap_or_else(|ended| Some(Err(Cancelled::new(ended)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        lock(&self.0)
-            .body
-            .as_ref()
-            .is_some_and(Outbound::is_end_stream)
+        self.is(Outbound::is_end_stream)
     }
-}
-
-/// Ends the request body when it is dropped.
-struct AbortOnDrop(Option<Arc<Mutex<AbortState>>>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        let Some(shared) = &self.0 else { return };
-        let (body, sender) = {
-            let mut shared = lock(shared);
-            shared.ended = true;
-            (shared.body.take(), shared.sender.take())
-        };
-        // Dropped after the lock is released, because dropping the caller's stream may run any code.
-        drop(body);
-        if let Some(sender) = sender {
-            sender.wake();
-        }
-    }
-}
-
-fn call_ended() -> Cancelled {
-    Cancelled::new(Status::cancelled("the call has ended"))
 }

@@ -1,0 +1,103 @@
+//! [`lend`]: lets a request stream end with its call, whichever task reads it.
+//!
+//! The stream is code of the caller, and may end this very call. So it is polled and dropped outside of the lock.
+
+use std::{
+    sync::{Arc, Mutex},
+    task::{Context, Poll, Waker},
+};
+
+use crate::{
+    platform::lock,
+    status::{Result, Status},
+};
+
+/// Returns the handles of the reader and of the call.
+pub(crate) fn lend<B>(body: B) -> (Loan<B>, Lender<B>) {
+    let state = Arc::new(Mutex::new(State {
+        body: Some(body),
+        has_ended: false,
+        reader: None,
+    }));
+    (Loan(Arc::clone(&state)), Lender(Some(state)))
+}
+
+struct State<B> {
+    /// `None` while the body is in use, and after the call has ended.
+    body: Option<B>,
+    has_ended: bool,
+    reader: Option<Waker>,
+}
+
+pub(crate) struct Loan<B>(Arc<Mutex<State<B>>>);
+
+impl<B> Loan<B> {
+    /// Polls the body, or fails with `CANCELLED` if the call has ended.
+    pub(crate) fn poll<T>(
+        &self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut B, &mut Context<'_>) -> Poll<T>,
+    ) -> Poll<Result<T>> {
+        let mut state = lock(&self.0);
+        let (mut body, mut polled) = (state.body.take(), Poll::Pending);
+        if let Some(body) = &mut body {
+            drop(state);
+            polled = poll(body, cx);
+            state = lock(&self.0);
+        }
+        if state.has_ended {
+            drop(state);
+            return Poll::Ready(Err(Status::cancelled("the call has ended")));
+        }
+        state.body = body;
+        if polled.is_pending() {
+            state.reader = Some(cx.waker().clone());
+        }
+        polled.map(Ok)
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(crate) fn is(&self, condition: impl FnOnce(&B) -> bool) -> bool {
+        lock(&self.0).body.as_ref().is_some_and(condition)
+    }
+}
+
+/// Drops the body when it is dropped.
+pub(crate) struct Lender<B>(Option<Arc<Mutex<State<B>>>>);
+
+impl<B> Lender<B> {
+    /// Lets the body outlive the call. See [`KeepsSending`](super::KeepsSending).
+    pub(crate) fn give_away(mut self) {
+        self.0 = None;
+    }
+
+    /// Changes the body if it is not in use and meets the condition. The reader waits meanwhile.
+    pub(crate) fn change_if(
+        &self,
+        condition: impl FnOnce(&mut B) -> bool,
+        change: impl FnOnce(&mut B),
+    ) {
+        let Some(shared) = &self.0 else { return };
+        let Some(mut body) = lock(shared).body.take_if(condition) else {
+            return;
+        };
+        change(&mut body);
+        let mut state = lock(shared);
+        state.body = Some(body);
+        let reader = state.reader.take();
+        drop(state);
+        reader.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl<B> Drop for Lender<B> {
+    fn drop(&mut self) {
+        let Some(shared) = &self.0 else { return };
+        let mut state = lock(shared);
+        state.has_ended = true;
+        let (body, reader) = (state.body.take(), state.reader.take());
+        drop(state);
+        drop(body);
+        reader.into_iter().for_each(Waker::wake);
+    }
+}
