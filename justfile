@@ -11,7 +11,7 @@ verify:
 thorough:
     bash .ci/thorough
 
-# Runs all tests in the network lab, in about 20 minutes on an idle machine. `just network random` selects one, and `BLIXARD_SEED=..` repeats it.
+# Runs all tests in the network lab, on an idle machine. `just network random` selects one, and `BLIXARD_SEED=..` repeats it.
 network *TESTS:
     NETWORK_TESTS="{{TESTS}}" bash .ci/check network
 
@@ -136,6 +136,10 @@ packages:
 # Builds the crates, the wheel, the Debian package and their checksums in target/dist. Publishes nothing.
 dist:
     bash .ci/dist
+
+# Publishes the crates and the wheel. `just publish --dry-run` uploads nothing.
+publish *ARGS:
+    bash .ci/publish {{ARGS}}
 
 # Builds the Debian package in target/debian.
 deb:

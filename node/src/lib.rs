@@ -3,6 +3,9 @@
 //! `cargo run --release --example node` starts a cluster of three nodes and prints its status. `-- init demo` creates
 //! the keys, certificates and configuration files of three nodes on this machine, and prints the next steps.
 //!
+//! The modules are public for the program `blixard` and for tests. Other programs call a node through
+//! `blixard-services`.
+//!
 //! Start reading in [`node`], which opens the services and connects them. [`config`] describes the configuration
 //! file.
 
