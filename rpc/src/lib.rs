@@ -107,7 +107,7 @@
 //! | `mdns` | announces and finds servers on the local network |
 //! | `chrono`, `jiff` | times of these crates in messages |
 //! | `config` | configuration of a [`runner`] from a TOML file and environment variables |
-//! | `json` | `Json<T>`, which sends any serde type |
+//! | `json` | `Json<T>`, which sends any serde type, and service configs in JSON |
 //! | `opentelemetry`, `opentelemetry-0-32`, `opentelemetry-0-33` | [distributed traces](middleware::Trace#opentelemetry), for the versions 0.31, 0.32 and 0.33 |
 //! | `testing`, `transcode` | the modules with these names |
 //! | `testing-browser` | the part of `testing` that needs no threads |

@@ -12,7 +12,8 @@ use crate::{
 };
 
 /// Decides for each call whether it is permitted, before any request message is read. The decision also applies to methods that do not
-/// exist, so that unauthorized callers cannot find out which methods exist.
+/// exist, so that unauthorized callers cannot find out which methods exist. Only the health probe of a group learns without this
+/// check that the server has no health service.
 ///
 /// ```
 /// use blixard_rpc::{Result, Router, Status, middleware::{Authorize, Caller}};
