@@ -15,6 +15,23 @@ macro_rules! service {
     };
 }
 
+macro_rules! fragments {
+    ($body:block $($method:item)*) => {
+        #[blixard_rpc::iroh_service]
+        trait Fragments {
+            async fn one(&self) -> blixard_rpc::Result<u32> $body
+            $($method)*
+        }
+    };
+}
+
+fragments! {
+    { Ok(1) }
+    async fn two(&self) -> blixard_rpc::Result<u32> { Ok(2) }
+    #[rpc(idempotent)]
+    async fn three(&self, more: u32) -> blixard_rpc::Result<u32> { Ok(self.two().await? + more) }
+}
+
 mod a {
     service!(pub(crate) Echo, echo(text: String) -> blixard_rpc::Result<String>);
 }
@@ -37,6 +54,8 @@ fn main() {
 
     struct Here;
 
+    impl Fragments for Here {}
+
     impl Local for Here {
         async fn call(&self, a: String, b: String) -> Result<String> {
             Ok(a + &b)
@@ -58,6 +77,9 @@ fn main() {
     }
 
     blixard_rpc::block_on(async {
+        let client = FragmentsClient::new(FragmentsServer::new(Here));
+        assert_eq!(client.three(client.one().await.unwrap()).await.unwrap(), 3);
+
         let client = LocalClient::new(LocalServer::new(Here));
         assert_eq!(client.call("a".into(), "b".into()).await.unwrap(), "ab");
 

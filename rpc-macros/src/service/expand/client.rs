@@ -121,6 +121,11 @@ pub(super) fn shared(service: &Service) -> TokenStream {
 fn client_signature(method: &Method) -> syn::Signature {
     let mut signature = method.signature.clone();
     for input in &mut signature.inputs {
+        // The generated body must see `self`, also if the method is an argument of `macro_rules!`.
+        if let FnArg::Receiver(receiver) = input {
+            let span = &mut receiver.self_token.span;
+            *span = span.resolved_at(common::error_span(method));
+        }
         if let FnArg::Typed(argument) = input {
             argument.attrs.clear();
             match (&mut *argument.pat, &method.context) {

@@ -1,6 +1,6 @@
 //! Parses the syntax of the trait without validating the service. Bodies of methods are not parsed.
 
-use proc_macro2::{Group, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 use quote::quote;
 use syn::{
     Attribute, FnArg, Generics, Pat, Signature, Token, TypeParamBound, Visibility, braced,
@@ -135,7 +135,7 @@ fn member(input: ParseStream) -> syn::Result<RawItem> {
     }
     let signature: Signature = input.parse()?;
     let body = if input.peek(token::Brace) {
-        Some(input.parse::<Group>()?)
+        Some(block(input)?)
     } else {
         input.parse::<Token![;]>()?;
         None
@@ -146,6 +146,17 @@ fn member(input: ParseStream) -> syn::Result<RawItem> {
         signature,
         body,
     })))
+}
+
+/// Reads a group in braces, also from the invisible group around a `$body:block` of `macro_rules!`.
+fn block(input: ParseStream) -> syn::Result<Group> {
+    match input.parse()? {
+        TokenTree::Group(group) if group.delimiter() == Delimiter::None => {
+            block.parse2(group.stream())
+        }
+        TokenTree::Group(group) => Ok(group),
+        _ => Err(input.error("expected a block")),
+    }
 }
 
 fn underscores(tokens: TokenStream) -> usize {
