@@ -36,7 +36,7 @@ trait Agent {
     async fn show(&self, text: String) -> Result<()>;
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 enum Role {
     Admin,
     Agent { name: String },
@@ -61,7 +61,7 @@ impl Fleet {
 
     fn role(&self, peer: &Peer) -> Result<Role> {
         let role = self.state().roles.get(peer).cloned();
-        role.ok_or_else(|| Status::permission_denied("this key is not enrolled"))
+        role.ok_or_else(|| Status::permission_denied(format!("{peer} is not enrolled")))
     }
 }
 
@@ -69,10 +69,11 @@ impl Hub for Fleet {
     async fn enrol(&self, name: String, key: String) -> Result<()> {
         let peer = parse_key(&key)?.into();
         let mut state = self.state();
-        if state.roles.contains_key(&peer) {
-            return Err(Status::already_exists("this key has a role"));
+        let role = Role::Agent { name };
+        if state.roles.contains_key(&peer) || state.roles.values().any(|it| *it == role) {
+            return Err(Status::already_exists("this key or name is taken"));
         }
-        state.roles.insert(peer, Role::Agent { name });
+        state.roles.insert(peer, role);
         Ok(())
     }
 
@@ -95,7 +96,7 @@ impl Hub for Fleet {
 
 fn parse_key(text: &str) -> Result<EndpointId> {
     text.parse()
-        .map_err(|_| Status::invalid_argument(format!("{text:?} is not a public key")))
+        .map_err(|_| Status::invalid_argument("expected a public key from `blixard key show`"))
 }
 
 fn authorize(fleet: &Fleet, caller: &Caller<'_>) -> Result<()> {
@@ -140,6 +141,9 @@ async fn agent(ticket: String, key: SecretKey) -> Result<()> {
     loop {
         sleep(Duration::from_secs(5)).await;
         hub.report(&cx, started.elapsed()).await;
+        if let Err(error) = hub.flush().await {
+            eprintln!("a report is lost: {error}");
+        }
     }
 }
 

@@ -60,6 +60,11 @@ impl Error {
     }
 }
 
+/// Returns whether the server was reached, and does not accept this client.
+pub(crate) const fn is_refusal(code: Code) -> bool {
+    matches!(code, Code::PermissionDenied | Code::Unauthenticated)
+}
+
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         Self {

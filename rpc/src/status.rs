@@ -312,7 +312,6 @@ impl fmt::Debug for Status {
 
 impl Status {
     /// Sets a source that the message explains already. Only `{:#?}` prints such a source.
-    #[cfg(feature = "iroh")]
     pub(crate) fn with_explained_source(
         mut self,
         source: impl StdError + Send + Sync + 'static,

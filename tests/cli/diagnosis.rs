@@ -4,6 +4,8 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 use blixard_harness::net::endpoint;
 use blixard_rpc::{
+    Router, Status,
+    peers::Session,
     serve,
     transport::iroh::{ALPN, IrohPeer},
 };
@@ -115,6 +117,25 @@ async fn dead_tickets_and_wrong_keys_are_told_apart() {
         )
         .await;
     }
+}
+
+#[tokio::test]
+async fn a_refused_connection_is_a_matter_of_authorization() {
+    let refuse = async |_: Session| Err(Status::permission_denied("not enrolled"));
+    let server = serve(Router::new())
+        .admit(refuse)
+        .bind("127.0.0.1:0")
+        .spawn()
+        .await
+        .unwrap();
+    check(
+        &User::new(),
+        &server.ticket(),
+        1,
+        "failed authorization",
+        "not enrolled",
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ impl Address {
             // A password must not appear in logs.
             let text = text.rsplit('@').next().unwrap_or_default();
             Error::usage(if text.contains(':') {
-                format!("`{text}` has no scheme; write http://{text}, or https://{text} for TLS")
+                format!("`{text}` has no scheme; write http://{text}, or https://{text} for TLS; a server on iroh needs its ticket")
             } else if joined.starts_with("endpoint") {
                 "the ticket is incomplete or was changed; copy the whole line that the server prints".to_owned()
             } else if text.is_empty() {

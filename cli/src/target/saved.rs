@@ -195,6 +195,11 @@ impl Targets {
     }
 
     fn unknown(&self, name: &str) -> Error {
+        if Path::new(name).is_file() {
+            return Error::usage(format!(
+                "`{name}` is a file, not a saved target; if it contains a ticket, pass its content"
+            ));
+        }
         let advice = "a target is a whole ticket, a key, an address such as http://localhost:50051, or a name in `blixard target ls`";
         names::unknown("saved target", name, &self.names(), advice)
     }

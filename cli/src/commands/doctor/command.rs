@@ -55,7 +55,7 @@ async fn examine(session: &Session, target: &TargetArgs, report: Report) -> Resu
             iroh::target(channel.peer(), report);
             let advice = iroh::key(endpoint.id(), key_file.as_deref(), channel.peer(), report)?;
             iroh::paths(channel.peer(), network, limit, report).await;
-            let connection = iroh::handshake(connector, channel.peer(), report).await?;
+            let connection = iroh::handshake(connector, channel.peer(), &advice, report).await?;
             if !target.relay_only {
                 path::examine(&connection, endpoint, channel.peer(), report).await;
             }

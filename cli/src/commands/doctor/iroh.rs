@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{report::Report, udp};
 use crate::{
-    error::{Exit, Result},
+    error::{Exit, Result, is_refusal},
     target::path_of,
 };
 
@@ -155,9 +155,12 @@ async fn problem(
 pub(super) async fn handshake(
     connector: &IrohConnector,
     peer: &IrohPeer,
+    advice: &str,
     report: Report,
 ) -> Result<IrohConnection> {
     let alpn = ALPN.escape_ascii();
+    let refused =
+        |status: Status| report.fail(Exit::Failed, "authorization", format!("{status}; {advice}"));
     let connection = connector.dial(peer.clone()).await.map_err(|status| {
         if is_other_protocol(&status) {
             report.fail(
@@ -165,6 +168,8 @@ pub(super) async fn handshake(
                 "ALPN",
                 format!("the peer does not serve {alpn}; use the ticket of a blixard-rpc server"),
             )
+        } else if is_refusal(status.code()) {
+            refused(status)
         } else {
             report.fail(Exit::Unreachable, "handshake", reason(&status))
         }
@@ -176,6 +181,9 @@ pub(super) async fn handshake(
     );
     report.ok("ALPN", alpn);
     connection.hello().await.map_err(|status| {
+        if is_refusal(status.code()) {
+            return refused(status);
+        }
         report.fail(
             Exit::Unreachable,
             "protocol",

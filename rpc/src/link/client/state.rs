@@ -311,7 +311,7 @@ impl<L: Link> State<L> {
                 OneLine(reason)
             );
             return Status::new(Code::from_number(number as u32), message)
-                .with_source(Refused)
+                .with_explained_source(Refused)
                 .with_not_accepted();
         }
         if let Broken::Closed(code, reason) = broken
