@@ -86,8 +86,8 @@ async fn clients() -> ([WorkClient; 3], impl Sized) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_busy_handler_delays_no_other_call() {
     let (clients, _server) = clients().await;
-    for client in &clients {
-        for bytes in [Some(0), Some(1 << 20), None] {
+    for (client, route) in clients.iter().zip(["iroh", "reverse", "gRPC"]) {
+        for bytes in [Some(0), Some(300_000), Some(1 << 20), None] {
             for pause in [0, 30] {
                 let busy = async {
                     match bytes {
@@ -107,7 +107,9 @@ async fn a_busy_handler_delays_no_other_call() {
                     client.meet(2, Bytes::new()).await?;
                     client.meet(0, Bytes::new()).await
                 };
-                tokio::try_join!(busy, quick).unwrap();
+                tokio::try_join!(busy, quick).unwrap_or_else(|error| {
+                    panic!("{route}, {bytes:?} bytes, pause {pause}: {error}")
+                });
                 assert_eq!(client.take().await.unwrap().len(), 3);
             }
         }

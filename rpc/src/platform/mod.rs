@@ -51,7 +51,7 @@ pub(crate) use random::seed_thread;
 #[cfg(feature = "testing")]
 pub(crate) use simulated::{Handle, JoinSet, spawn};
 pub(crate) use sync::{lock, until};
-pub(crate) use workers::{has_workers, wake_last, wake_worker};
+pub(crate) use workers::{has_workers, wake_last, wake_worker, yield_to_sockets};
 
 /// Whether all packets go through the WebSockets of a browser.
 #[cfg(any(feature = "iroh", feature = "testing-browser"))]

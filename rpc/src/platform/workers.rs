@@ -9,9 +9,12 @@ use std::{
     mem,
     pin::pin,
     task::{Context, Poll, Waker},
+    time::Duration,
 };
 
 use tokio::{runtime::Handle, task::yield_now};
+
+use super::current::timeout;
 
 /// Returns whether the current runtime can run two tasks at once.
 #[allow(
@@ -35,6 +38,17 @@ pub(crate) async fn wake_worker() {
     .await;
 }
 
+/// Waits until the runtime has polled sockets and timers.
+///
+/// `yield_now` ties the task to this worker. If a handler occupies the worker next, the timer frees the task.
+pub(crate) async fn yield_to_sockets() {
+    if has_workers() {
+        let _ = Box::pin(timeout(Duration::from_millis(1), yield_now())).await;
+    } else {
+        yield_now().await;
+    }
+}
+
 /// Wakes a task after the tasks that are ready now. With several workers, this holds for the current task only.
 ///
 /// `yield_now` would hide the task from the other workers until this one is idle.
@@ -43,5 +57,29 @@ pub(crate) fn wake_last(task: &Waker) {
         task.wake_by_ref();
     } else {
         let _ = pin!(yield_now()).poll(&mut Context::from_waker(task));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_task_that_yields_does_not_wait_for_a_busy_worker() {
+        for _ in 0..20 {
+            let task = tokio::spawn(async {
+                let (continued, receiver) = channel();
+                let busy = tokio::spawn(async move {
+                    wake_worker().await;
+                    receiver.recv_timeout(Duration::from_secs(10))
+                });
+                yield_to_sockets().await;
+                let _ = continued.send(());
+                busy.await.unwrap()
+            });
+            task.await.unwrap().unwrap();
+        }
     }
 }

@@ -17,6 +17,8 @@ pub(crate) use checked::Checked;
 pub(crate) use router::DryRun;
 pub use router::Router;
 
+#[cfg(feature = "grpc")]
+pub(crate) use schedule::Turn;
 pub(crate) use schedule::{Order, Schedule};
 pub use service::{Server, Service};
 pub use shape::Call;

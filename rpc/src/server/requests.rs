@@ -14,12 +14,15 @@ use crate::{
     status::Result,
 };
 
-/// Acts like [`wake_worker`](crate::platform::wake_worker) before it returns messages that it has waited for.
+/// Acts like [`wake_worker`](crate::platform::wake_worker) before it returns messages that it has waited for,
+/// and before large ones, whose reading wakes the connection to open its window.
 pub(super) struct Requests {
     body: Body,
     has_waited: bool,
     held: Batch,
 }
+
+const LARGE_BYTES: usize = 2048;
 
 impl Requests {
     #[inline]
@@ -55,7 +58,9 @@ impl BodyStream for Requests {
             mem::replace(&mut self.has_waited, polled.is_pending()),
             polled,
         ) {
-            (true, Poll::Ready(Some(Ok(batch)))) => {
+            (has_waited, Poll::Ready(Some(Ok(batch))))
+                if has_waited || batch.size_bytes() >= LARGE_BYTES =>
+            {
                 self.held = batch;
                 cx.waker().wake_by_ref();
                 Poll::Pending

@@ -82,6 +82,13 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
+    /// Returns whether the call must use [`wake_worker`] itself. A one-way call would lose its order.
+    #[cfg(feature = "grpc")]
+    pub(crate) const fn leave_waking_to_call(&mut self) -> bool {
+        self.wakes_worker &= self.own.is_some();
+        self.own.is_none()
+    }
+
     /// Runs a call on a task of its own. When the call first waits, `continues` decides whether it goes on.
     #[inline]
     pub(crate) fn spawn<F: Future<Output = ()> + Send>(

@@ -37,6 +37,14 @@ impl Batch {
         Self(Messages::One(message))
     }
 
+    pub(crate) const fn size_bytes(&self) -> usize {
+        match &self.0 {
+            Messages::One(bytes) | Messages::Many(bytes) => bytes.len(),
+            #[cfg(feature = "grpc")]
+            Messages::Prefixed(bytes) => bytes.len(),
+        }
+    }
+
     /// Creates a batch from messages that this process has encoded, each preceded by its length. The total size must not exceed
     /// [`BATCH_BYTES`].
     pub(crate) const fn written(messages: Bytes) -> Self {

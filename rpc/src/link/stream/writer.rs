@@ -16,6 +16,7 @@ use crate::{
     },
     metadata::Metadata,
     method::Priority,
+    platform::yield_to_sockets,
     status::Status,
     wire::{self, FrameType, Header, RequestId, ResponseHead, StatusHead, limits},
 };
@@ -184,7 +185,7 @@ impl<S: SendHalf> CallWriter<S> {
             if !remaining.is_empty() {
                 // Yielding makes the runtime poll sockets and timers before the next turn. Without it the tasks of a connection with a
                 // large backlog are always ready, and on a busy runtime small calls wait until the backlog is written.
-                tokio::task::yield_now().await;
+                yield_to_sockets().await;
             }
         }
         self.chunks.clear();

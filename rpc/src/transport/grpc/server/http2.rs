@@ -48,7 +48,7 @@ use crate::{
 };
 use crate::{
     platform,
-    server::{Order, Schedule},
+    server::{Order, Schedule, Turn},
 };
 
 /// Performs the HTTP/2 handshake.
@@ -253,7 +253,7 @@ fn start_batch(
             let connection = Arc::clone(connection);
             platform::spawn(async move {
                 sleep_until(until).await;
-                serve_call(connection, request, respond).await;
+                serve_call(connection, request, respond, false).await;
             });
         } else {
             let router = &connection.router;
@@ -265,10 +265,16 @@ fn start_batch(
                 request.body_mut().may_stall();
             }
             let path = request.uri().path();
-            let turn = schedule.next(method.is_some_and(|it| it.oneway), || {
+            let mut turn = schedule.next(method.is_some_and(|it| it.oneway), || {
                 router.is_inline(path) && connection.tonic_service(&request).is_none()
             });
-            let mut call = Box::pin(serve_call(Arc::clone(connection), request, respond));
+            let wakes_worker = turn.as_mut().is_some_and(Turn::leave_waking_to_call);
+            let mut call = Box::pin(serve_call(
+                Arc::clone(connection),
+                request,
+                respond,
+                wakes_worker,
+            ));
             if let Some(turn) = turn {
                 turn.spawn(|| call, || true);
             } else if call.as_mut().now_or_never().is_none() {

@@ -19,6 +19,7 @@ use super::{
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
 };
 
+use crate::platform::wake_worker;
 use crate::transport::grpc::{
     http2::{Pump, RecvBody},
     protocol::headers::find,
@@ -30,6 +31,7 @@ pub(super) fn serve_call(
     connection: Arc<ConnectionContext>,
     mut request: http::Request<RecvBody>,
     mut respond: SendResponse<Chunk>,
+    wakes_worker: bool,
 ) -> impl Future<Output = ()> {
     // The place is held until the response was sent.
     let (call, refusal) = InFlight::begin(&connection, request.uri().path());
@@ -45,6 +47,10 @@ pub(super) fn serve_call(
         let answered = call.watch(&mut request);
         // Boxed, so that a stream that lasts long does not keep the memory of this future.
         let answer = Box::pin(connection.answer(refusal, request)).inspect(|_| answered());
+        // Reading the request may have woken the connection, to open its window.
+        if wakes_worker {
+            wake_worker().await;
+        }
         let mut sending = unless_ended(&connection, &mut respond, &call, answer)
             .await
             .and_then(|response| send_head(&mut respond, response, &call));
