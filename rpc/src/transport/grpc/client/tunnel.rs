@@ -41,64 +41,84 @@ pub(super) async fn open(
         std::io::Result::Ok((status(&mut stream).await, stream))
     };
     match opened.await {
-        Ok((Some(200..300), stream)) => Ok(stream),
-        Ok((Some(status), _)) => Err(proxy.refusal(status)),
-        Ok((None, _)) => Err(format!("{proxy} does not answer with HTTP")),
+        Ok((Ok(200..300), stream)) => Ok(stream),
+        Ok((Ok(status), _)) => Err(proxy.refusal(status)),
+        Ok((Err(HeadError::NotHttp), _)) => Err(format!("{proxy} does not answer with HTTP")),
+        Ok((Err(HeadError::TooLarge), _)) => Err(format!(
+            "{proxy} answers with a head above the limit of {} KiB; let it send fewer headers",
+            MAX_HEAD_BYTES / 1024
+        )),
         Err(error) => Err(format!("{proxy} cannot be reached: {}", error.kind())),
     }
 }
 
 /// Reads the head of the response byte by byte, because the server's first frame can follow it. The `Tunnel` of
 /// hyper-util would discard that frame, and the status of a refusal.
-async fn status(stream: &mut (impl AsyncRead + Unpin)) -> Option<u16> {
-    let mut head = Vec::new();
-    while head.len() < MAX_HEAD_BYTES {
-        head.push(stream.read_u8().await.ok()?);
-        // The first byte exposes most other protocols.
-        if head.len() == 1 || head.ends_with(b"\n") {
-            let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-            let mut response = httparse::Response::new(&mut headers);
-            let mut parser = httparse::ParserConfig::default();
-            parser
-                .allow_multiple_spaces_in_response_status_delimiters(true)
-                .ignore_invalid_headers_in_responses(true);
-            if parser
-                .parse_response(&mut response, &head)
-                .ok()?
-                .is_complete()
-            {
-                return response.code;
-            }
+pub(super) async fn status(stream: &mut (impl AsyncRead + Unpin)) -> Result<u16, HeadError> {
+    let (mut line, mut code) = (Vec::new(), None);
+    for _ in 0..MAX_HEAD_BYTES {
+        line.push(stream.read_u8().await.map_err(|_| HeadError::NotHttp)?);
+        match (code, &line[..]) {
+            // The first byte exposes most other protocols.
+            (None, [_] | [.., b'\n']) => code = parse_status_line(&line)?,
+            (Some(code), b"\n" | b"\r\n") => return Ok(code),
+            // No header affects the tunnel.
+            _ => {}
+        }
+        if line.ends_with(b"\n") {
+            line.clear();
         }
     }
-    None
+    Err(HeadError::TooLarge)
 }
 
-const MAX_HEADERS: usize = 128;
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum HeadError {
+    /// The head is malformed or incomplete.
+    NotHttp,
+    /// The head exceeds [`MAX_HEAD_BYTES`].
+    TooLarge,
+}
 
-const MAX_HEAD_BYTES: usize = 16 * 1024;
+/// Returns the status, or `None` for an empty line and for the first byte of a valid line.
+fn parse_status_line(line: &[u8]) -> Result<Option<u16>, HeadError> {
+    let mut response = httparse::Response::new(&mut []);
+    httparse::ParserConfig::default()
+        .allow_multiple_spaces_in_response_status_delimiters(true)
+        .parse_response(&mut response, line)
+        .map_err(|_| HeadError::NotHttp)?;
+    Ok(response.code)
+}
+
+/// Maximum size of the status line, the headers and the empty line after them.
+pub(super) const MAX_HEAD_BYTES: usize = 16 * 1024;
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{HeadError::*, *};
 
     #[tokio::test]
     async fn only_the_head_of_a_response_is_read() {
-        let endless = format!("HTTP/1.1 200 OK\r\n{}", "a: b\r\n".repeat(3000));
+        let many = format!("HTTP/1.1 200 OK\r\n{}\r\nrest", "a: b\r\n".repeat(2000));
+        let sized = |bytes: usize| format!("{:b<1$}\n\nrest", "HTTP/1.1 200\na: ", bytes - 2);
         for (answer, expected) in [
             (
                 "HTTP/1.0 200 Connection established\r\nVia: x\r\n\r\nrest",
-                Some(200),
+                Ok(200),
             ),
-            ("HTTP/1.1 407\n\nrest", Some(407)),
-            ("HTTP/1.1 200 OK\r\n", None),
-            ("HTTP/1.1 fine\r\n\r\n", None),
-            ("SSH-2.0\r\n\r\n", None),
-            (&(endless + "\r\n"), None),
+            ("HTTP/1.1 407\n\nrest", Ok(407)),
+            ("\r\nHTTP/1.1  200  OK\r\nno header\r\n\r\nrest", Ok(200)),
+            ("HTTP/1.1 200 OK\r\n", Err(NotHttp)),
+            ("HTTP/1.1 fine\r\n\r\n", Err(NotHttp)),
+            ("SSH-2.0\r\n\r\n", Err(NotHttp)),
+            (&"x".repeat(MAX_HEAD_BYTES + 1), Err(NotHttp)),
+            (&many, Ok(200)),
+            (&sized(MAX_HEAD_BYTES), Ok(200)),
+            (&sized(MAX_HEAD_BYTES + 1), Err(TooLarge)),
         ] {
             let mut rest = answer.as_bytes();
             assert_eq!(status(&mut rest).await, expected, "{answer:.40}");
-            assert!(expected.is_none() || rest == b"rest");
+            assert!(expected.is_err() || rest == b"rest");
         }
     }
 }
