@@ -23,6 +23,7 @@ pub(crate) fn merge(
     for file in &new {
         declaring.extend(declarations(file).map(|it| (it, file.name())));
     }
+    let new_services: HashSet<_> = new.iter().flat_map(services).collect();
     let (mut kept, mut successors) = (Vec::new(), HashMap::new());
     for file in old {
         let mut found: Vec<_> = declarations(file)
@@ -40,9 +41,7 @@ pub(crate) fn merge(
             kept.push(file);
             continue;
         };
-        let mut services = file.proto.service.iter().map(|it| it.name());
-        if let Some(lost) = services.find(|it| !declaring.contains_key(&(file.proto.package(), it)))
-        {
+        if let Some((_, lost)) = services(file).find(|it| !new_services.contains(it)) {
             return Err(conflict(&format!(
                 "{successor:?} would replace the earlier {:?}, but lacks its service {lost}",
                 file.name()
@@ -124,6 +123,12 @@ fn is_more_complete(old: &SchemaFile, new: &SchemaFile) -> bool {
     old.name() == new.name()
         && (new.proto.dependency.is_empty() && declarations(new).next().is_none()
             || new.name().starts_with("google/protobuf/") && size(old) > size(new))
+}
+
+/// Returns the package and the name of each service.
+fn services(file: &SchemaFile) -> impl Iterator<Item = (&str, &str)> {
+    let file = &file.proto;
+    file.service.iter().map(|it| (file.package(), it.name()))
 }
 
 /// Returns the package and the name of each top-level declaration.

@@ -85,6 +85,16 @@ fn a_service_is_removed_only_on_request() {
 }
 
 #[test]
+fn a_type_does_not_replace_a_service_of_the_same_name() {
+    let project = Project::new();
+    project.import("a.proto", "service One {}").unwrap();
+    for source in ["message One {}", "enum One { X = 0; }"] {
+        let error = project.import("b.proto", source).unwrap_err();
+        assert!(error.contains("service One"), "{error}");
+    }
+}
+
+#[test]
 fn another_file_does_not_change_an_earlier_type() {
     let project = Project::new();
     project
