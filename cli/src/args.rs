@@ -11,6 +11,7 @@ use crate::{
         Proxy, Target, Ticket,
     },
     error::{Error, Result},
+    flags::{is_of_grpcurl, is_word, with_two_dashes},
     output::Output,
 };
 
@@ -62,31 +63,6 @@ impl Cli {
             .any(|it| matches!(it.try_get_one("insecure"), Ok(Some(true))));
         Ok(cli)
     }
-}
-
-/// Accepts long flags in the spelling of grpcurl, such as `-max-time`. Arguments after `--` stay as they are.
-fn with_two_dashes(arguments: &[OsString], is_long: fn(&str) -> bool) -> Vec<OsString> {
-    let mut arguments = arguments.to_vec();
-    for argument in arguments.iter_mut().take_while(|it| **it != "--") {
-        if let Some(flag) = argument.to_str().and_then(|it| it.strip_prefix('-'))
-            && flag.split('=').next().is_some_and(is_long)
-        {
-            *argument = format!("--{flag}").into();
-        }
-    }
-    arguments
-}
-
-fn is_of_grpcurl(name: &str) -> bool {
-    const FLAGS: &str = "allow-unknown-fields authority cacert cert connect-timeout emit-defaults format help import-path insecure key \
-                         max-msg-sz max-time msg-template plaintext proto protoset protoset-out rpc-header servername unix user-agent";
-    FLAGS.split(' ').any(|known| known == name)
-}
-
-fn is_word(name: &str) -> bool {
-    name.len() > 2
-        && !name.starts_with('-')
-        && name.chars().all(|c| c.is_ascii_lowercase() || c == '-')
 }
 
 #[derive(Debug, Subcommand)]

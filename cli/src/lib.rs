@@ -6,6 +6,7 @@ mod cluster;
 mod commands;
 mod duration;
 mod error;
+mod flags;
 mod input;
 mod names;
 mod output;

@@ -1,15 +1,16 @@
 //! Changes the address of a member.
 
-use std::{
-    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
-    path::Path,
-    str::FromStr,
-};
+use std::path::Path;
 
 use blixard_rpc::Context;
 use blixard_services::cluster::{ClusterAdmin as _, ClusterAdminClient};
 
-use super::{client_folder::answers_at, member::change, status::Admin};
+use super::{
+    client_folder::answers_at,
+    host_address::{Host, resolve},
+    member::change,
+    status::Admin,
+};
 use crate::{Failure, cluster::peers::check_addresses, control::Control as _};
 
 /// Changes the addresses of a member. `host` replaces the host in both, and keeps their ports.
@@ -19,7 +20,7 @@ pub(crate) async fn set(
     host: Option<String>,
     addresses: [Option<String>; 2],
 ) -> Result<String, Failure> {
-    let host = host.map(|it| it.parse::<Host>()).transpose();
+    let host = host.map(|it| Host::parse(&it, resolve)).transpose();
     let host =
         host.map_err(|why| format!("--host {why}; for other ports, use --iroh and --grpc"))?;
     change(folder, async |admin, cluster| {
@@ -68,53 +69,4 @@ async fn set_with(
         "node {id} is at {}",
         format!("{iroh} {grpc}").trim()
     ))
-}
-
-/// A host name or an IP address.
-#[derive(Clone, Debug)]
-pub(super) struct Host {
-    pub(super) name: String,
-    pub(super) ip: IpAddr,
-}
-
-impl Host {
-    /// Returns the socket address with the port of an earlier address.
-    pub(super) fn socket(&self, earlier: &str) -> Option<String> {
-        Some(SocketAddr::new(self.ip, port(earlier)?).to_string())
-    }
-
-    /// Returns the URL with the port of an earlier one.
-    pub(super) fn url(&self, earlier: &str) -> Option<String> {
-        Some(match self.name.parse::<IpAddr>() {
-            Ok(_) => format!("https://{}", self.socket(earlier)?),
-            Err(_) => format!("https://{}:{}", self.name, port(earlier)?),
-        })
-    }
-}
-
-impl FromStr for Host {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let name = text.trim().trim_matches(['[', ']']).to_owned();
-        let all = (name.as_str(), 0).to_socket_addrs().into_iter().flatten();
-        let ip = all
-            .map(|it| it.ip())
-            .filter(|it| !it.is_unspecified())
-            .min_by_key(IpAddr::is_ipv6);
-        Ok(Self {
-            ip: ip.ok_or_else(|| format!("{text:?} has no address"))?,
-            name,
-        })
-    }
-}
-
-fn port(address: &str) -> Option<u16> {
-    address
-        .trim_end_matches('/')
-        .rsplit(':')
-        .next()?
-        .parse()
-        .ok()
-        .filter(|it| *it != 0)
 }

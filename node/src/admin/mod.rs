@@ -6,6 +6,8 @@ pub mod check;
 mod client_folder;
 mod control;
 pub mod files;
+mod host_address;
+mod host_names;
 pub(crate) mod hosts;
 pub mod init;
 pub mod install;

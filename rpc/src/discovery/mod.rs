@@ -7,6 +7,7 @@
 
 mod mdns;
 mod servers;
+mod services;
 
 pub use mdns::MAX_CACHE_BYTES;
 pub(crate) use servers::Lookup;

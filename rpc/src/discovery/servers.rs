@@ -21,7 +21,10 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::mdns::Mdns;
+use super::{
+    mdns::Mdns,
+    services::{MORE, list, parse},
+};
 use crate::{
     connection::Events, observe::LogLimiter, server::Router, status::Result, text::warn,
     transport::iroh::IrohPeer,
@@ -119,23 +122,11 @@ fn add(
     }
     // The first packet of a server can lack the services.
     let text = info.user_data().map_or(MORE, AsRef::as_ref);
-    let names = text
-        .strip_suffix(MORE)
-        .unwrap_or(text)
-        .split_terminator(',');
-    let is_name = |name: &str| {
-        !name.is_empty()
-            && name
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || b"._".contains(&it))
-    };
-    if !names.clone().all(is_name) {
-        return Err("its list of services is malformed".to_owned());
-    }
+    let (services, has_more) = parse(text).ok_or("its list of services is malformed")?;
     let server = Announcement {
         peer: direct_address(info).into(),
-        services: names.map(str::to_owned).collect(),
-        has_more: text.ends_with(MORE),
+        services,
+        has_more,
     };
     // A ticket without addresses would make the client ask a public service.
     if server.peer.address().is_empty() {
@@ -203,22 +194,6 @@ impl AddressLookup for Lookup {
     }
 }
 
-/// Lists the services for an announcement, each followed by a comma.
-fn list<'a>(services: impl Iterator<Item = &'a str>) -> String {
-    let (mut text, mut end) = (String::new(), "");
-    for name in services.filter(|name| !name.starts_with("grpc.reflection.")) {
-        if text.len() + name.len() < MAX_LIST_BYTES {
-            text = text + name + ",";
-        } else {
-            end = MORE;
-        }
-    }
-    text + end
-}
-
-/// A string in a TXT record has at most 255 bytes, including its name.
-const MAX_LIST_BYTES: usize = 240;
-
 const LOOKUP_TIME: Duration = Duration::from_secs(10);
 
 /// Minimum time between two lists. Each takes a pass over the whole cache.
@@ -226,9 +201,6 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time for which a server stays listed after a flood has emptied the cache.
 const KEPT_AFTER_FLOOD: Duration = Duration::from_secs(120);
-
-/// End of a list that is incomplete.
-const MORE: &str = "+";
 
 #[cfg(test)]
 mod tests {

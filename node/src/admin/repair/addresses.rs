@@ -1,7 +1,6 @@
 //! `node repair addresses`.
 
 use std::{
-    collections::BTreeMap,
     fs,
     net::{SocketAddr, UdpSocket},
     path::Path,
@@ -11,30 +10,15 @@ use toml_edit::{DocumentMut, Item, Table, Value, value};
 
 use super::{
     super::{
-        address::Host,
         files::{read_members, write_members},
+        host_address::{Host, Hosts, parse_hosts, resolve},
     },
     edit::{keep_copy, load, recorded_members, replace},
 };
 use crate::{Failure, config::NodeConfig};
 
-type Hosts = BTreeMap<u64, Host>;
-
 pub(super) fn run(path: &Path, arguments: &[String]) -> Result<(), Failure> {
-    let mut hosts = Hosts::new();
-    for argument in arguments {
-        let parts = argument
-            .split_once('=')
-            .and_then(|(id, host)| Some((id.trim().parse().ok()?, host)));
-        let (id, host) = parts
-            .ok_or_else(|| format!("{argument:?}: write an id and a host, such as 2=192.0.2.7"))?;
-        let host = host
-            .parse()
-            .map_err(|why| format!("{why}: write an IP address or a host name, without a port"))?;
-        if hosts.insert(id, host).is_some() {
-            return Err(format!("node {id} is named twice; nothing was changed").into());
-        }
-    }
+    let hosts = parse_hosts(arguments, resolve)?;
     if path.is_dir() {
         of_client(path, &hosts)?
     } else {
