@@ -21,6 +21,7 @@ KEY = b"\x58" + b"\x66" * 31
 RELAY = b"https://relay.example.org/?a=b&token=secret"
 TICKET = b"\0" + KEY + b"\2\0" + varint(len(RELAY)) + RELAY + b"\1\0\x7f\0\0\1\7"
 MESSAGE = field(1, b"hello")
+COUNT = field(1, 2)
 
 
 def compressed(data: bytes) -> dict[bytes, bytes]:
@@ -40,13 +41,13 @@ def corpus(target: str, pattern: str = "*") -> list[bytes]:
 
 def link_connection() -> Iterator[bytes]:
     hello, id = frames.encode(Kind.PING, frames.HELLO_ID, heads.encode_hello(0)), bytes(range(16))
-    for method in "Get", "List", "Chat", "Note":
-        for encoding, body in compressed(MESSAGE).items():
+    for method in "Put", "List", "Gather", "Chat", "Note":
+        for encoding, body in compressed(COUNT if method == "List" else MESSAGE).items():
             pairs = []
             if encoding != b"identity":
                 pairs = [(b"grpc-encoding", encoding), (b"grpc-accept-encoding", b"gzip, zstd")]
             packed = b"\1" + body if pairs else body
-            head = heads.encode_request(heads.encode_path(f"/fuzz.v1.Echo/{method}"), 1, pairs, 999)
+            head = heads.encode_request(heads.encode_path(f"/fuzz.v1.Fuzz/{method}"), 1, pairs, 999)
             yield (
                 b"\x40" + hello + frames.encode(Kind.REQUEST, id, varint(len(head)) + head + packed)
             )
@@ -56,27 +57,30 @@ def link_connection() -> Iterator[bytes]:
 
 def http1_connection() -> Iterator[bytes]:
     def request(verb: str, path: str, *headers: str, body: bytes = b"") -> bytes:
-        start = f"{verb} /fuzz.v1.Echo/{path} HTTP/1.1", "host: a", "origin: https://example.org"
+        start = f"{verb} /fuzz.v1.Fuzz/{path} HTTP/1.1", "host: a", "origin: https://example.org"
         return (
             "\r\n".join((*start, *headers, f"content-length: {len(body)}\r\n\r\n")).encode() + body
         )
 
     yield request(
-        "OPTIONS", "Get", "access-control-request-method: POST", "access-control-request-headers: a"
+        "OPTIONS", "Put", "access-control-request-method: POST", "access-control-request-headers: a"
     )
+    for kind in "connect", "grpc-web":
+        header = f"content-type: application/{kind}+proto"
+        yield request("POST", "List", header, body=len(COUNT).to_bytes(5, "big") + COUNT)
     for codec, plain in ("json", b'{"text": "hello"}'), ("proto", MESSAGE):
-        yield request("GET", f"Get?connect=v1&encoding={codec}&message={quote(plain)}")
+        yield request("GET", f"Put?connect=v1&encoding={codec}&message={quote(plain)}")
         for encoding, data in compressed(plain).items():
             name, encoded = encoding.decode(), base64.urlsafe_b64encode(data).decode()
             yield request(
-                "GET", f"Get?encoding={codec}&base64=1&compression={name}&message={encoded}"
+                "GET", f"Put?encoding={codec}&base64=1&compression={name}&message={encoded}"
             )
             framed = bytes([data != plain]) + len(data).to_bytes(4, "big") + data
             for method, kind, header, body in (
-                ("Get", codec, "content-encoding", data),
-                ("List", f"connect+{codec}", "connect-content-encoding", framed),
-                ("List", f"grpc-web+{codec}", "grpc-encoding", framed),
-                ("Get", "grpc-web-text", "grpc-encoding", base64.b64encode(framed)),
+                ("Put", codec, "content-encoding", data),
+                ("Chat", f"connect+{codec}", "connect-content-encoding", framed),
+                ("Chat", f"grpc-web+{codec}", "grpc-encoding", framed),
+                ("Put", "grpc-web-text", "grpc-encoding", base64.b64encode(framed)),
             ):
                 headers = f"content-type: application/{kind}", f"{header}: {name}"
                 more = "connect-timeout-ms: 100", "accept-encoding: gzip;q=0.5", "a-bin: AAE"
@@ -140,6 +144,22 @@ def schema() -> Iterator[bytes]:
     entries = message((1, b"c"), (3, 3), (4, 3), (5, 11), (6, b".A.CEntry"))
     declared = message((1, b"A"), (2, choice), (2, entries), (3, entry), (8, field(1, b"o")))
     yield b"\1" + message((1, b"a.proto"), (4, declared), (5, enum), (12, b"proto3"))
+    # Second imports: unchanged, extended, renamed, without the service, and unrelated.
+    types = b"package p; message A {} enum E { X = 0; }"
+    calls = b'package p; import "a.proto"; service S { rpc M(A) returns (A); } message C {}'
+    for second in (
+        types + b"|" + calls,
+        types + b" message B {}",
+        b"message Z {}|" + types,
+        types + b"|" + calls.replace(b" S ", b" T "),
+        types + b" message S {}",
+        b"package q.type; message A {}",
+    ):
+        yield b"\2" + b"|".join((types, calls, second))
+    yield b'\3\0// This file is @generated\ninclude!("p.rs"); include!("_.rs");'
+    trait = b"trait T { fn m(&self, cx: &Context) {} }"
+    yield b'\3\1#[iroh_service(package = "p", name = "T")] ' + trait
+    yield b"\3\2" + field(1, message((1, b"b.proto"), (2, b"p"), (4, field(1, b"B"))))
 
 
 def text() -> Iterator[bytes]:
@@ -149,6 +169,10 @@ def text() -> Iterator[bytes]:
     yield b"endpoint" + base64.b32encode(TICKET).rstrip(b"=").lower()
     yield b"http://user:secret@proxy.example.org:3128\n.example.com,192.0.2.0/24\nexample.org"
     yield b"00-" + b"1a" * 16 + b"-" + b"2b" * 8 + b"-01"
+    yield from (b"a.v1.B,c.D,+", b"1=192.0.2.1\n2=[::1]\n3=localhost", b"node-1=example.org,::1")
+    yield from (b"a.img\nb.img", b"a,b\nb=c\na", b"-max-time=1\n-other\n--\n-key")
+    yield from (b"unix:/a,b", b"unix:/a, http://[::1]:7\ndns:example.org")
+    yield from (b"HTTP/1.1 200 OK\r\nVia: a\r\n\r\nrest", b"\nHTTP/1.0  407\nno header\n\n")
 
 
 def config() -> Iterator[bytes]:
@@ -171,6 +195,9 @@ def config() -> Iterator[bytes]:
     # An Ed25519 key of zeros in PKCS #8.
     yield b"\2" + bytes.fromhex("302e020100300506032b657004220420") + bytes(32)
     yield from (b"\3" + '{"a": [1]} {}'.encode(it) for it in ("utf-8", "utf-8-sig", "utf-16"))
+    yield b'\4[a]\ntarget = "http://a:1"\ncert = "~/a"\nrelay_token_for = ["%b"]' % RELAY
+    for host in b"Example.org.:80", b"[::1]:80", b"192.0.2.1":
+        yield b'\5%b\n[page]\nhosts = ["example.org"]' % host
 
 
 def stored() -> Iterator[bytes]:
@@ -188,6 +215,8 @@ def stored() -> Iterator[bytes]:
     yield from (b"\2\6\0\1state", b"\3" + bytes(range(64)), b"\4" + RELAY)
     yield b"\4blixard-admission 1\npeer key=a name=%20\nremoved key=b role=admin\ntoken issuer=b"
     yield b"\x041 %b 127.0.0.1:1 [::1]:2 https://example.org\n" % KEY.hex().encode()
+    yield b"\4blixard-revoked 1\n7\n%b\nsha256:%b\n" % ((KEY.hex().encode(),) * 2)
+    yield b"\4nodes/1/machines.redb"
 
 
 def python_client() -> Iterator[bytes]:

@@ -1,22 +1,34 @@
-//! Reads files that users write: service configs, TOML, certificates and requests of the command
-//! line. The first byte selects the format.
+//! Reads files that users write: service configs, TOML, certificates, and requests and saved
+//! targets of the command line. The first byte selects the format.
 
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 
+#[path = "../../cli/src/target/address.rs"]
+mod address;
+#[path = "../../cli/src/target/credentials.rs"]
+mod credentials;
 #[path = "../../cli/src/error.rs"]
 mod error;
 #[path = "../../node/src/config/file.rs"]
 mod file;
+#[path = "../../cli/src/target/folder.rs"]
+mod folder;
 #[path = "../../cli/src/input.rs"]
 mod input;
+#[path = "../../cli/src/names.rs"]
+mod names;
+#[path = "../../node/src/config/rebinding.rs"]
+mod rebinding;
+#[path = "../../cli/src/target/saved.rs"]
+mod saved;
 mod support;
 #[path = "../../cli/src/text.rs"]
 mod text;
 #[path = "../../node/src/certificates/x509.rs"]
 mod x509;
 
-use std::net::SocketAddr;
+use std::{env, fs, net::SocketAddr};
 
 use blixard_rpc::{
     NetworkConfig, SizeLimits,
@@ -28,7 +40,15 @@ use serde::{Deserialize, de::IgnoredAny};
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let [kind, input @ ..] = data {
-        [service_config, settings, certificates, requests][usize::from(kind % 4)](input);
+        let checks = [
+            service_config,
+            settings,
+            certificates,
+            requests,
+            saved_targets,
+            page,
+        ];
+        checks[usize::from(*kind) % checks.len()](input);
     }
 });
 
@@ -87,6 +107,30 @@ fn requests(data: &[u8]) {
     let mut values = input::Input::File(path).values(SizeLimits::new());
     while let Some(Ok(value)) = values.blocking_recv() {
         serde_json::from_str::<IgnoredAny>(value.get()).unwrap();
+    }
+}
+
+fn saved_targets(data: &[u8]) {
+    // SAFETY: the other threads, of libFuzzer and of `requests`, do not read the environment.
+    unsafe { env::set_var("XDG_CONFIG_HOME", support::folder()) };
+    fs::create_dir_all(support::folder().join("blixard")).unwrap();
+    support::file("blixard/targets.toml", data);
+    if let Ok(targets) = saved::Targets::read() {
+        for name in targets.names() {
+            let _ = targets.get(&name);
+        }
+        let _ = targets.get("unknown");
+    }
+}
+
+/// Reads the first line as the header `Host`, and the rest as the settings of the status page.
+fn page(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let (host, settings) = text.split_once('\n').unwrap_or((&text, ""));
+    let settings = file::ConfigFile::read(&support::file("input.toml", settings.as_bytes()))
+        .and_then(|it| rebinding::PageSettings::of(&it));
+    if let Ok(request) = http::Request::get("/").header("host", host).body(()) {
+        settings.unwrap_or_default().permits(&request);
     }
 }
 

@@ -7,6 +7,7 @@ mod support;
 
 use std::{io, sync::LazyLock, time::Duration};
 
+use blixard_fuzz::grpc::router;
 use blixard_rpc::{
     Peer,
     transport::grpc::{Encoding, GrpcHandle, GrpcServer, Listener, Origins},
@@ -47,7 +48,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(support::runtime);
 /// All inputs share a server, because its descriptors take longer to build than a call.
 static SERVER: LazyLock<(GrpcHandle, mpsc::Sender<DuplexStream>)> = LazyLock::new(|| {
     let (sender, receiver) = mpsc::channel(1);
-    let server = GrpcServer::new(support::router())
+    let server = GrpcServer::new(router())
         .web(Origins::only(["https://example.org"]))
         .connect_protocol()
         .send_compressed(Encoding::ALL);

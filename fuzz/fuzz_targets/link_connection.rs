@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_fuzz::grpc::{FuzzService, router};
 use blixard_rpc::{
     Peer,
     link::{
@@ -40,8 +41,8 @@ fn check(data: &[u8]) {
     let ((_running, drain), peaks) = (watch::channel(None), Peaks::default());
     let served = link::serve(
         client.clone(),
-        Arc::new(support::router()),
-        Services::new([support::EchoService::descriptor()]),
+        Arc::new(router()),
+        Services::new([FuzzService::descriptor()]),
         Limits::default(),
         Arc::new(CallCount::new(16)),
         &peaks,

@@ -1,10 +1,11 @@
-//! Reads the formats of a node: tokens, backups, marks of the log, admissions and members. The first
-//! byte selects the format. The checks add the checksums, which a fuzzer cannot guess.
+//! Reads the formats of a node: tokens, backups, marks of the log, admissions, revoked keys and
+//! members. The first byte selects the format. The checks add the checksums, which a fuzzer cannot
+//! guess.
 
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 
-// `admission` imports `auth::Role` from that crate.
+// The included files import `auth` and `vm` from that crate.
 extern crate self as blixard_services;
 
 #[path = "../../node/src/cluster/admission.rs"]
@@ -15,6 +16,8 @@ mod format;
 mod layout;
 #[path = "../../raft-transport/src/openraft/disk/mark.rs"]
 mod mark;
+#[path = "../../node/src/archive/omissions.rs"]
+mod omissions;
 #[path = "../../raft-transport/src/openraft/disk/origin.rs"]
 mod origin;
 #[path = "../../node/src/quoted.rs"]
@@ -23,11 +26,15 @@ mod quoted;
 mod random;
 #[path = "../../node/src/relays.rs"]
 mod relays;
+#[path = "../../node/src/cluster/revoked.rs"]
+mod revoked;
 #[path = "support/stubs.rs"]
 mod stubs;
 mod support;
 #[path = "../../node/src/cluster/token.rs"]
 mod token;
+#[path = "support/vm.rs"]
+mod vm;
 
 use std::{
     fs::{self, File},
@@ -37,7 +44,7 @@ use std::{
 
 use admission::{Admission, Record};
 use blixard_rpc::transport::iroh::SecretKey;
-use stubs::{self as auth, self as sink, self as space};
+use stubs::{self as auth, self as durable, self as peers, self as sink, self as space};
 use token::Token;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
@@ -155,4 +162,31 @@ fn lists(data: &[u8]) {
     let back: Admission = admission.to_string().parse().unwrap();
     assert_eq!(back.peer("key"), admission.peer("key"));
     let _ = back.tokens().count();
+    revoked_keys(data);
+    omitted(&text);
+}
+
+/// Reads the file `revoked`. All its keys must stay removed after another removal is saved.
+fn revoked_keys(data: &[u8]) {
+    support::file("revoked", data);
+    let open = || revoked::Revoked::open(support::folder());
+    let Ok(mut revoked) = open() else { return };
+    let (mut before, mut after) = (Admission::default(), Admission::default());
+    revoked.complete(&mut before, None);
+    before.remove(Record::new(&"7".repeat(64)));
+    support::runtime().block_on(revoked.save(&before, Some(1)));
+    open().unwrap().complete(&mut after, None);
+    for key in String::from_utf8_lossy(data).lines().skip(2) {
+        assert!(after.is_removed(key));
+    }
+}
+
+/// Reads the text as a path in a backup, and as its omissions. The report must be safe to print.
+fn omitted(text: &str) {
+    let mut omissions = omissions::Omissions::default();
+    for path in [text, format::OMITTED] {
+        omissions.note(Path::new(path), text.as_bytes()).unwrap();
+    }
+    let report = omissions.report().unwrap().unwrap_or_default();
+    assert!(report.chars().all(|it| it == '\n' || !it.is_control()));
 }

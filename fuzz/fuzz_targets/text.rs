@@ -1,5 +1,6 @@
-//! Gives each input to all parsers of short texts: addresses, tickets, keys, durations and sizes.
-//! Printed values must be read back unchanged. No check opens a connection.
+//! Gives each input to all parsers of short texts: addresses, tickets, keys, durations, sizes,
+//! arguments, announcements and responses of proxies. Printed values must be read back unchanged.
+//! No check opens a connection or looks up a name.
 
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
@@ -8,40 +9,70 @@
     reason = "the included files name features of their crates"
 )]
 
+// `disk_files` imports `vm::Vm` from that crate.
+extern crate self as blixard_services;
+
 #[path = "../../cli/src/target/address.rs"]
 mod address;
+#[path = "../../node/src/backup/disk_files.rs"]
+mod disk_files;
 #[path = "../../cli/src/error.rs"]
 mod error;
+#[path = "../../cli/src/flags.rs"]
+mod flags;
+#[path = "../../node/src/admin/host_address.rs"]
+mod host_address;
+#[path = "../../node/src/admin/host_names.rs"]
+mod host_names;
 #[path = "../../rpc/src/platform/proxy.rs"]
 mod proxy;
 #[path = "../../node/src/quoted.rs"]
 mod quoted;
+#[path = "../../rpc/src/discovery/services.rs"]
+mod services;
 #[path = "../../cli/src/size.rs"]
 mod size;
 #[path = "../../cli/src/text.rs"]
 mod text;
+#[path = "../../rpc/src/transport/grpc/client/tunnel.rs"]
+mod tunnel;
+#[path = "support/vm.rs"]
+mod vm;
 
 use std::{
     env,
+    ffi::OsString,
     fmt::{Debug, Display},
+    net::{Ipv4Addr, SocketAddr},
+    pin::pin,
     str::FromStr,
+    task::{Context, Poll, Waker},
 };
 
 use blixard_rpc::{
-    Metadata, NetworkConfig, Reach,
+    Code, Metadata, NetworkConfig, Reach,
     call::KeyId,
     duration,
     observe::TraceContext,
+    setup::Group,
     status::OneLine,
     transport::{
         grpc::GrpcPeer,
         iroh::{IrohPeer, parse_relay},
     },
 };
+use clap::{Args as _, FromArgMatches as _};
+use proxy as platform;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    proxy_response(data);
     if let Ok(text) = text::read(data) {
         addresses(&text);
+        group(&text);
+        announcement(&text);
+        hosts(&text);
+        disks(&text);
+        long_flags(&text);
         proxies(&text);
         values(&text);
     }
@@ -66,6 +97,97 @@ fn addresses(text: &str) {
         }
     }
     let _ = NetworkConfig::new().relay_token(text);
+}
+
+/// Reads a list of targets. A group refuses `or` after it has parsed them, so it dials none.
+fn group(text: &str) {
+    let refused = ready(Group::connect([text]).lazy().or("")).unwrap_err();
+    assert_eq!(refused.code(), Code::InvalidArgument);
+}
+
+fn announcement(text: &str) {
+    let Some((mut names, _)) = services::parse(text) else {
+        return;
+    };
+    assert!(names.concat().bytes().all(|it| it.is_ascii_graphic()));
+    let written = services::list(names.iter().map(String::as_str));
+    assert!("user-data=".len() + written.len() <= 255);
+    let (back, has_more) = services::parse(&written).unwrap();
+    names.retain(|it| !it.starts_with("grpc.reflection."));
+    assert_eq!(has_more, back != names);
+}
+
+/// Reads the text as `node-ID=HOST`, and each line as `ID=HOST`.
+fn hosts(text: &str) {
+    if let Ok(host) = text.parse::<host_names::Host>() {
+        assert_eq!(format!("node-{}={}", host.id, host.names.join(",")), text);
+    }
+    let resolve = |name: &str| match name {
+        "localhost" => vec![Ipv4Addr::LOCALHOST.into()],
+        _ => Vec::from_iter(name.parse().ok()),
+    };
+    let arguments = Vec::from_iter(text.lines().map(str::to_owned));
+    if let Ok(hosts) = host_address::parse_hosts(&arguments, resolve) {
+        assert_eq!(hosts.len(), arguments.len());
+        for host in hosts.values() {
+            let url = host.url("https://a:7/").unwrap();
+            url.parse::<GrpcPeer>().unwrap();
+        }
+    }
+    let host = host_address::Host::parse("::1", resolve).unwrap();
+    if let Some(socket) = host.socket(text) {
+        assert_ne!(socket.parse::<SocketAddr>().unwrap().port(), 0);
+    }
+}
+
+/// Reads the first line as the disks of a machine, and each other line as a value of `--disk`.
+fn disks(text: &str) {
+    let Some((images, files)) = text.split_once('\n') else {
+        return;
+    };
+    let command = disk_files::DiskFiles::augment_args(clap::Command::new("").no_binary_name(true));
+    let arguments = files.lines().map(|it| format!("--disk={it}"));
+    let matches = command.try_get_matches_from(arguments).unwrap();
+    let chosen = disk_files::DiskFiles::from_arg_matches(&matches).unwrap();
+    let mut vm = vm::Vm::with_disks(images);
+    if chosen.apply(&mut vm, &[1]).is_ok() {
+        assert_eq!(vm.spec.disks.len(), files.lines().count());
+        for disk in vm.spec.disks {
+            assert!(files.lines().any(|it| it.ends_with(&disk.image)));
+        }
+    }
+}
+
+/// Reads each line as an argument. No flag may get a third dash.
+fn long_flags(text: &str) {
+    let arguments = Vec::from_iter(text.lines().map(OsString::from));
+    for is_long in [flags::is_of_grpcurl, flags::is_word] {
+        let once = flags::with_two_dashes(&arguments, is_long);
+        assert_eq!(flags::with_two_dashes(&once, is_long), once);
+    }
+}
+
+/// Reads a response to `CONNECT`. A head that httparse accepts must end at the same byte.
+fn proxy_response(data: &[u8]) {
+    let mut rest = data;
+    let status = ready(tunnel::status(&mut rest));
+    let mut headers = vec![httparse::EMPTY_HEADER; data.len() / 2];
+    let mut response = httparse::Response::new(&mut headers);
+    let expected = httparse::ParserConfig::default()
+        .allow_multiple_spaces_in_response_status_delimiters(true)
+        .ignore_invalid_headers_in_responses(true)
+        .parse_response(
+            &mut response,
+            &data[..data.len().min(tunnel::MAX_HEAD_BYTES)],
+        );
+    match expected {
+        Ok(httparse::Status::Complete(end)) => {
+            assert_eq!((status.ok(), rest), (response.code, &data[end..]));
+        }
+        Ok(httparse::Status::Partial) => assert!(status.is_err()),
+        // The tunnel does not check the headers.
+        Err(_) => assert!(status.is_err() || status.ok() == response.code),
+    }
 }
 
 /// Reads three lines as a proxy, its exceptions and a host.
@@ -111,5 +233,13 @@ fn values(text: &str) {
 fn round_trip<T: FromStr + Display + Debug + PartialEq>(text: &str) {
     if let Ok(value) = text.parse::<T>() {
         assert_eq!(value.to_string().parse().ok(), Some(value));
+    }
+}
+
+/// Polls a future once. Without a runtime, the future cannot use the network.
+fn ready<T>(future: impl IntoFuture<Output = T>) -> T {
+    match pin!(future.into_future()).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => panic!("a parser waits"),
     }
 }

@@ -112,16 +112,22 @@ pub fn connection(data: &[u8]) {
     }
     let chunks = cut_up(&stream, cut);
     let info = allocation_counter::measure(|| {
-        let router = Router::new().add(FuzzServer::new(Echo));
-        drop(replay::serve(router, chunks.clone(), MAX_MESSAGE_BYTES));
+        drop(replay::serve(router(), chunks.clone(), MAX_MESSAGE_BYTES));
     });
     let limit = CONNECTION_BYTES + 64 * stream.len() as u64;
     assert!(info.bytes_max <= limit, "{info:?}, the limit is {limit}");
 }
 
+/// Returns the router of all targets that serve a connection.
+pub fn router() -> Router {
+    Router::new().add(FuzzServer::new(Echo))
+}
+
 /// Service that the connections call.
 #[iroh_service(package = "fuzz.v1")]
-trait Fuzz {
+pub trait Fuzz {
+    // Connect accepts `GET` only for such methods.
+    #[rpc(no_side_effects)]
     async fn put(&self, text: String) -> Result<String>;
     async fn list(&self, count: u32) -> Result<Streaming<u32>>;
     async fn gather(&self, texts: Streaming<String>) -> Result<u64>;

@@ -9,7 +9,6 @@ use std::{
     sync::LazyLock,
 };
 
-use blixard_rpc::{Result, Router, Streaming, iroh_service};
 use tokio::runtime::{Builder, Runtime};
 
 /// Returns a temporary folder for this process. `.ci/fuzz` deletes the folder.
@@ -38,36 +37,4 @@ pub fn runtime() -> Runtime {
         .start_paused(true)
         .build()
         .unwrap()
-}
-
-pub fn router() -> Router {
-    Router::new().add(EchoServer::new(Mirror))
-}
-
-#[iroh_service(package = "fuzz.v1")]
-pub trait Echo {
-    #[rpc(no_side_effects)]
-    async fn get(&self, text: String) -> Result<String>;
-    async fn list(&self, text: String) -> Result<Streaming<String>>;
-    async fn chat(&self, texts: Streaming<String>) -> Result<Streaming<String>>;
-    #[rpc(oneway)]
-    async fn note(&self, text: String);
-}
-
-struct Mirror;
-
-impl Echo for Mirror {
-    async fn get(&self, text: String) -> Result<String> {
-        Ok(text)
-    }
-
-    async fn list(&self, text: String) -> Result<Streaming<String>> {
-        Ok(Streaming::from_iter([text.clone(), text]))
-    }
-
-    async fn chat(&self, texts: Streaming<String>) -> Result<Streaming<String>> {
-        Ok(texts)
-    }
-
-    async fn note(&self, _: String) {}
 }

@@ -1,12 +1,14 @@
-//! Replacements for the imports of the files that `stored` includes. The originals parse nothing,
-//! and would add the dependencies of a whole node.
+//! Replacements for the imports of the files that `stored` includes. The originals would add
+//! the dependencies of a whole node.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{self, Write as _},
     os::unix::fs::FileExt as _,
     path::Path,
 };
+
+use blixard_rpc::call::KeyId;
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Role {
@@ -59,4 +61,14 @@ impl Space {
     pub fn watch<T>(&self, _: &Path, operation: impl FnOnce() -> T) -> T {
         operation()
     }
+}
+
+pub fn is_key(text: &str) -> bool {
+    text.parse::<KeyId>().is_ok()
+}
+
+/// Replaces the content of a file, without syncing.
+pub fn replace(path: &Path, text: &str) -> io::Result<()> {
+    fs::remove_file(path)?;
+    fs::write(path, text)
 }
