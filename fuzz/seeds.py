@@ -4,6 +4,7 @@ import base64
 import gzip
 import io
 import json
+import re
 import ssl
 import sys
 import tarfile
@@ -219,6 +220,13 @@ def stored() -> Iterator[bytes]:
     yield b"\4nodes/1/machines.redb"
 
 
+def macros() -> Iterator[bytes]:
+    item = rb"^#\[(?:iroh_service|message|derive)(?:\((.*)\))?\]\n((?s:.*?)^\})"
+    for path in sorted(ROOT.glob("tests/ui/*/*.rs")):
+        found = re.findall(item, path.read_bytes(), re.MULTILINE)
+        yield from (seed for it in found if len(seed := b"\0".join(it)) <= 1024)
+
+
 def python_client() -> Iterator[bytes]:
     yield from (it[1:] for it in corpus("head") + corpus("frame", "*-0"))
     yield from (*corpus("hello"), TICKET, KEY.hex().encode())
@@ -234,6 +242,7 @@ if __name__ == "__main__":
         text,
         config,
         stored,
+        macros,
         python_client,
     ):
         folder = Path(sys.argv[1], seeds.__name__)

@@ -1,0 +1,43 @@
+//! Expands the macros. The input is an item, optionally after settings and a NUL byte. No macro may panic.
+
+#![no_main]
+#![allow(dead_code, reason = "the included files have more than their parsers")]
+
+extern crate proc_macro;
+
+#[path = "../../rpc-macros/src"]
+mod included {
+    pub mod attr;
+    pub mod errors;
+    pub mod message;
+    pub mod name;
+    pub mod rpc_error;
+    pub mod runtime;
+    pub mod service;
+    pub mod source;
+    pub mod span;
+    pub mod types;
+}
+
+use included::*;
+use proc_macro2::TokenStream;
+use runtime::Runtime;
+
+libfuzzer_sys::fuzz_target!(|text: &str| {
+    let (settings, item) = text.split_once('\0').unwrap_or(("", text));
+    // Like the compiler, syn overflows its stack on very deep nesting.
+    if text.len() <= 1024
+        && let (Ok(settings), Ok(item)) = (settings.parse(), item.parse())
+    {
+        expand(&settings, &item);
+    }
+});
+
+fn expand(settings: &TokenStream, item: &TokenStream) {
+    Runtime::of(settings).apply(service::attribute(settings.clone(), item.clone()));
+    message::attribute(settings, item.clone());
+    if let Ok(item) = syn::parse2::<syn::DeriveInput>(item.clone()) {
+        Runtime::of_item(&item.attrs).apply(message::derive(&item));
+        rpc_error::derive(&item);
+    }
+}
