@@ -25,8 +25,9 @@ use runtime::Runtime;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let (settings, item) = text.split_once('\0').unwrap_or(("", text));
-    // Like the compiler, syn overflows its stack on very deep nesting.
+    // Like the compiler, syn overflows its stack on very deep nesting. The compiler rejects the prefix `k#` itself.
     if text.len() <= 1024
+        && !text.contains("k#")
         && let (Ok(settings), Ok(item)) = (settings.parse(), item.parse())
     {
         expand(&settings, &item);
