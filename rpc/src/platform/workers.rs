@@ -14,7 +14,10 @@ use std::{
 
 use tokio::{runtime::Handle, task::yield_now};
 
-use super::current::timeout;
+#[cfg(all(target_family = "wasm", target_os = "unknown"))]
+use super::browser::timeout;
+#[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+use super::native::timeout;
 
 /// Returns whether the current runtime can run two tasks at once.
 #[allow(
