@@ -201,7 +201,10 @@ async fn lose_with(
 ) -> Result<String, Failure> {
     // Checks the role and the release of the leader before anything changes.
     let mut machines = admin.records(None).await?;
-    if admin.answers(id).await || is_reached_by_unguarded_leader(admin, cluster, id).await? {
+    let is_member = cluster.list().await?.members.iter().any(|it| it.id == id);
+    if is_member && admin.answers(id).await
+        || is_reached_by_unguarded_leader(admin, cluster, id).await?
+    {
         return Err(format!(
             "node {id} answers: use `blixard member drain {id}`, or switch its host off first; nothing was changed"
         ).into());

@@ -284,7 +284,9 @@ pub(super) async fn change(
     let admin = Admin::current(folder).await?;
     let cluster = admin.cluster().await?;
     let done = change(&admin, &cluster).await;
+    // The change may have removed the member that was asked.
     if done.is_ok()
+        && let Ok(cluster) = admin.cluster().await
         && let Ok(list) = cluster.list().await
     {
         admin.save(folder, &list).await?;

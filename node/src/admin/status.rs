@@ -12,7 +12,7 @@ use blixard_rpc::{
     },
 };
 use blixard_services::{
-    cluster::{ClusterAdminClient, ListResponse},
+    cluster::{ClusterAdmin as _, ClusterAdminClient, ListResponse},
     node::{NodeHealth, NodeHealthClient},
     status::{NodeStatus, NodeStatusClient},
 };
@@ -133,7 +133,7 @@ impl Admin {
         CallOptions::new().deadline(PATIENCE + 2 * self.distance().await)
     }
 
-    /// Returns a client of the cluster service on the first member that responds. Members that know a leader take precedence, so that a
+    /// Returns a client of the cluster service on the first member that responds. Members that lead or reach a leader take precedence, so that a
     /// removed member is not asked.
     ///
     /// # Errors
@@ -143,8 +143,25 @@ impl Admin {
         let mut asked = JoinSet::new();
         for (id, channel) in &self.channels {
             let (id, channel) = (*id, channel.clone());
-            let status = NodeStatusClient::new(channel.clone()).with(self.patience().await);
-            asked.spawn(async move { (id, channel, status.cluster().await) });
+            let patience = self.patience().await;
+            asked.spawn(async move {
+                let mut answer = NodeStatusClient::new(channel.clone())
+                    .with(patience.clone())
+                    .cluster()
+                    .await;
+                // A removed node remembers its leader, but cannot forward a call to it.
+                if let Ok(status) = &mut answer
+                    && status.leader.is_some_and(|it| it != id)
+                    && ClusterAdminClient::new(channel.clone())
+                        .with(patience)
+                        .list()
+                        .await
+                        .is_err()
+                {
+                    status.leader = None;
+                }
+                (id, channel, answer)
+            });
         }
         let (mut without_leader, mut problems) = (None, String::new());
         while let Some(answer) = asked.join_next().await {

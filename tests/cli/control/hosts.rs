@@ -146,12 +146,20 @@ async fn a_removed_node_stops_its_copy_and_a_namesake_is_not_restored() {
         .json(&format!("blixard {CREATE} web -n 2 --start"))
         .await;
     let runs = format!("grep -q qemu /proc/{}/cmdline", web["process"]["pid"]);
+    cluster.ok("cp c/admin/members before").await;
     cluster
         .says("member rm 2 --force", 0, "keeps the machines web")
         .await;
     cluster
         .until(&format!("grep 'was removed' 2.log && {runs}"))
         .await;
+    // The folder on another computer still lists the removed node, which may answer first.
+    for _ in 0..5 {
+        cluster
+            .ok("cp before c/admin/members && blixard member ls && ! cmp before c/admin/members")
+            .await;
+    }
+    cluster.ok("cp before c/admin/members").await;
     cluster.says("member lost 2", 0, "web is lost").await;
     cluster.until(&format!("! {runs}")).await;
     cluster
