@@ -6,9 +6,27 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     io::{self, Read as _, Write as _},
     path::{Path, PathBuf},
+    thread,
+    time::Duration,
 };
 
 use crate::redb_recovery;
+
+/// Repeats an attempt to take a lock, for two seconds.
+///
+/// The locks of a killed daemon outlive it in a child that has not executed its program yet.
+pub(crate) fn patiently<T, E>(
+    attempt: impl Fn() -> Result<T, E>,
+    is_locked: impl Fn(&E) -> bool,
+) -> Result<T, E> {
+    for _ in 0..100 {
+        match attempt() {
+            Err(error) if is_locked(&error) => thread::sleep(Duration::from_millis(20)),
+            result => return result,
+        }
+    }
+    attempt()
+}
 
 /// Data folder of a member of a cluster. Other processes cannot open the folder until this value is dropped.
 ///
@@ -46,7 +64,10 @@ impl DataFolder {
         loop {
             let is_new = !identity.try_exists().map_err(failed)?;
             let mut file = open(if is_new { &new } else { &identity }, is_new).map_err(failed)?;
-            match file.try_lock() {
+            match patiently(
+                || file.try_lock(),
+                |it| matches!(it, TryLockError::WouldBlock),
+            ) {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
                     let why = format!(

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use redb::{Database, WriteTransaction};
 
 use crate::{
-    data_folder::id_of,
+    data_folder::{id_of, patiently},
     disk_space::is_full,
     redb_recovery,
     redb_stamp::{Format, stamp},
@@ -72,7 +72,7 @@ impl Failure {
 /// A damaged file, or a file of another data folder, is refused and stays unchanged.
 pub(crate) fn open(
     path: &Path,
-    tables: impl FnOnce(&WriteTransaction) -> Result<(), redb::TableError>,
+    tables: impl Fn(&WriteTransaction) -> Result<(), redb::TableError>,
 ) -> Result<Database> {
     let folder = id_of(path).map_err(|error| Failure::Refused(error).status(path, "open"))?;
     open_in(path, folder.as_deref(), tables)
@@ -82,7 +82,7 @@ pub(crate) fn open(
 pub(crate) fn open_in(
     path: &Path,
     folder: Option<&str>,
-    tables: impl FnOnce(&WriteTransaction) -> Result<(), redb::TableError>,
+    tables: impl Fn(&WriteTransaction) -> Result<(), redb::TableError>,
 ) -> Result<Database> {
     let opened = || {
         let mut builder = Database::builder();
@@ -115,7 +115,10 @@ pub(crate) fn open_in(
         File::open(folder.unwrap_or_else(|| Path::new(".")))?.sync_all()?;
         Ok(database)
     };
-    opened().map_err(|failure: Failure| failure.status(path, "open"))
+    patiently(opened, |it| {
+        matches!(it, Failure::Redb(redb::Error::DatabaseAlreadyOpen))
+    })
+    .map_err(|failure| failure.status(path, "open"))
 }
 
 /// Encodes a message. Records are stored on disk and sent to other nodes in this form.
@@ -250,6 +253,21 @@ mod tests {
             }
         }
         assert!(refused > 25, "{refused}");
+    }
+
+    #[test]
+    fn a_lock_that_ends_soon_is_awaited() {
+        fn check<T: Send + 'static>(open: impl Fn() -> T) {
+            let held = open();
+            std::thread::spawn(|| {
+                std::thread::sleep(std::time::Duration::from_millis(50));
+                drop(held);
+            });
+            open();
+        }
+        let folder = Folder::new();
+        check(|| DataFolder::open(&folder.0, "a", 1).unwrap());
+        check(|| folder.open().unwrap());
     }
 
     #[test]
