@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blixard_rpc::{Result, Status, runner::Transport, status::OneLine};
+use blixard_rpc::{CallOptions, Result, Status, runner::Transport, status::OneLine};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -329,9 +329,8 @@ pub(super) async fn probe(shared: &Shared, during: Duration) -> Vec<Contact> {
                 let (client, mut times) = (ControlClient::new(channel?), Vec::new());
                 while times.len() < 3 || Instant::now() < end {
                     let began = Instant::now();
-                    timeout(patience, client.leader()).await.map_err(|_| {
-                        Status::unavailable(format!("no answer within {patience:?}"))
-                    })??;
+                    // Only the check before a move waits. A member that is down would delay each step.
+                    ask(&client, patience, during.is_zero() && times.is_empty()).await?;
                     times.push(began.elapsed());
                     sleep(PAUSE.min(during)).await;
                 }
@@ -351,6 +350,23 @@ pub(super) async fn probe(shared: &Shared, during: Duration) -> Vec<Contact> {
     }
     // A cluster of one node has nobody to call.
     tokio::join!(join_all(probes), tokio::time::sleep_until(end)).0
+}
+
+/// Calls a member. With `may_wait`, the back-off after an outage that has ended does not fail the call.
+async fn ask(client: &ControlClient, patience: Duration, may_wait: bool) -> Result<Option<u64>> {
+    let silent = |cause: &str| Status::unavailable(format!("no answer within {patience:?}{cause}"));
+    match timeout(patience, client.leader())
+        .await
+        .map_err(|_| silent(""))?
+    {
+        Err(status) if may_wait && !status.was_accepted() => {
+            let waiting = client.with(CallOptions::new().wait_for_server());
+            timeout(patience, waiting.leader())
+                .await
+                .map_err(|_| silent(&format!(": {}", status.message())))?
+        }
+        answer => answer,
+    }
 }
 
 const PAUSE: Duration = Duration::from_millis(50);
