@@ -99,6 +99,12 @@ async fn a_move_goes_back_without_udp_and_outlives_its_leader() {
         .line()
         .await;
     cluster.kill(1).await;
+    // Each step waits for the dead member.
+    for step in [4, 7] {
+        cluster
+            .until(&format!("grep '{step}/11]\\|going back' 2.log 3.log"))
+            .await;
+    }
     cluster
         .until("grep 'close grpc\\|going back' 2.log 3.log")
         .await;
