@@ -17,22 +17,24 @@ pub(crate) fn lend<B>(body: B) -> (Loan<B>, Lender<B>) {
     let state = Arc::new(Mutex::new(State {
         body: Some(body),
         has_ended: false,
+        is_changing: false,
         reader: None,
     }));
     (Loan(Arc::clone(&state)), Lender(Some(state)))
 }
 
 struct State<B> {
-    /// `None` while the body is in use, and after the call has ended.
+    /// `None` while the body is in use, after it has panicked, and after the call has ended.
     body: Option<B>,
     has_ended: bool,
+    is_changing: bool,
     reader: Option<Waker>,
 }
 
 pub(crate) struct Loan<B>(Arc<Mutex<State<B>>>);
 
 impl<B> Loan<B> {
-    /// Polls the body, or fails with `CANCELLED` if the call has ended.
+    /// Polls the body, or fails with `CANCELLED` if the call has ended or the body has panicked.
     pub(crate) fn poll<T>(
         &self,
         cx: &mut Context<'_>,
@@ -45,7 +47,7 @@ impl<B> Loan<B> {
             polled = poll(body, cx);
             state = lock(&self.0);
         }
-        if state.has_ended {
+        if state.has_ended || (body.is_none() && !state.is_changing) {
             drop(state);
             return Poll::Ready(Err(Status::cancelled("the call has ended")));
         }
@@ -78,12 +80,15 @@ impl<B> Lender<B> {
         change: impl FnOnce(&mut B),
     ) {
         let Some(shared) = &self.0 else { return };
-        let Some(mut body) = lock(shared).body.take_if(condition) else {
+        let mut state = lock(shared);
+        let Some(mut body) = state.body.take_if(condition) else {
             return;
         };
+        state.is_changing = true;
+        drop(state);
         change(&mut body);
         let mut state = lock(shared);
-        state.body = Some(body);
+        (state.body, state.is_changing) = (Some(body), false);
         let reader = state.reader.take();
         drop(state);
         reader.into_iter().for_each(Waker::wake);
@@ -99,5 +104,39 @@ impl<B> Drop for Lender<B> {
         drop(state);
         drop(body);
         reader.into_iter().for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::catch_unwind;
+
+    use super::*;
+    use crate::code::Code;
+
+    fn read(loan: &Loan<u8>, read: fn(u8) -> u8) -> Poll<Result<u8, Code>> {
+        let cx = &mut Context::from_waker(Waker::noop());
+        loan.poll(cx, |body, _| Poll::Ready(read(*body)))
+            .map_err(|status| status.code())
+    }
+
+    #[test]
+    fn the_reader_waits_for_a_change() {
+        let (loan, lender) = lend(1);
+        lender.change_if(
+            |_| true,
+            |body| {
+                assert_eq!(read(&loan, |it| it), Poll::Pending);
+                *body = 2;
+            },
+        );
+        assert_eq!(read(&loan, |it| it), Poll::Ready(Ok(2)));
+    }
+
+    #[test]
+    fn the_reader_does_not_wait_for_a_body_that_has_panicked() {
+        let (loan, _lender) = lend(1);
+        assert!(catch_unwind(|| read(&loan, |_| panic!("in the stream"))).is_err());
+        assert_eq!(read(&loan, |it| it), Poll::Ready(Err(Code::Cancelled)));
     }
 }
