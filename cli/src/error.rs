@@ -58,6 +58,14 @@ impl Error {
     pub(crate) fn file(verb: &str, path: &Path, cause: impl Display) -> Self {
         Self::usage(format!("cannot {verb} {}: {cause}", path.display()))
     }
+
+    /// Sets the exit code of a failure to connect. A server that refuses the client was reached.
+    pub(crate) fn not_connected(mut self) -> Self {
+        if !self.code.is_some_and(is_refusal) {
+            self.exit = Exit::Unreachable;
+        }
+        self
+    }
 }
 
 /// Returns whether the server was reached, and does not accept this client.

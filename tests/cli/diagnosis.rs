@@ -136,6 +136,10 @@ async fn a_refused_connection_is_a_matter_of_authorization() {
         "not enrolled",
     )
     .await;
+    for command in ["ping", "list", "health"] {
+        let line = format!("blixard {command} {}", server.ticket());
+        User::new().fails(&line, 1, "not enrolled").await;
+    }
 }
 
 #[tokio::test]

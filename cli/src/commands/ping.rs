@@ -92,12 +92,7 @@ impl Ping {
                         [format!("{number:>3}  {ms:>8.2} ms  {path}  {address}")],
                     )?;
                 }
-                Err(error) if number == 1 => {
-                    return Err(Error {
-                        exit: Exit::Unreachable,
-                        ..error
-                    });
-                }
+                Err(error) if number == 1 => return Err(error.not_connected()),
                 Err(Error { message, .. }) => {
                     results.push(None);
                     output.result(

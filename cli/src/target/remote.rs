@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     duration,
-    error::{Error, Exit, Result},
+    error::{Error, Exit, Result, is_refusal},
 };
 
 #[derive(Args, Debug)]
@@ -230,10 +230,7 @@ impl Remote {
             Transport::Iroh { channel, .. } => channel.ready().await,
             Transport::Grpc(channel) => channel.ready().await,
         };
-        ready.map_err(|status| Error {
-            exit: Exit::Unreachable,
-            ..status.into()
-        })
+        ready.map_err(|status| Error::from(status).not_connected())
     }
 
     /// Adds the next step to errors that the connection or the key has caused.
@@ -242,10 +239,7 @@ impl Remote {
             (Some(Code::Unavailable), _) if error.exit == Exit::Unreachable => {
                 " (`blixard doctor` checks each step)"
             }
-            (
-                Some(Code::PermissionDenied | Code::Unauthenticated),
-                Transport::Iroh { key_file: None, .. },
-            ) => {
+            (Some(code), Transport::Iroh { key_file: None, .. }) if is_refusal(code) => {
                 " (the call had a temporary key; pass --key-file, or run `blixard key new` and have that key allowed)"
             }
             _ => "",

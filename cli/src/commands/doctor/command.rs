@@ -12,7 +12,7 @@ use clap::Args;
 use super::{grpc, iroh, path, report::Report};
 use crate::{
     commands::health::CHECK,
-    error::{Exit, Result},
+    error::{Exit, Result, is_refusal},
     output::Output,
     schema::is_reflection,
     session::{Session, SessionArgs},
@@ -85,7 +85,7 @@ async fn examine(session: &Session, target: &TargetArgs, report: Report) -> Resu
             "authorization",
             "not checked: the server has no method that is safe to try",
         ),
-        Some((Code::PermissionDenied | Code::Unauthenticated, status)) => {
+        Some((code, status)) if is_refusal(code) => {
             return Err(report.fail(Exit::Failed, "authorization", format!("{status}; {advice}")));
         }
         Some((_, status)) => {
