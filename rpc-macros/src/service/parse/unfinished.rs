@@ -62,6 +62,10 @@ fn method(
     } else {
         return Err(input.error("expected a method"));
     };
+    // The compiler's text for `Vec<u8)` depends on the next token, so it would appear twice.
+    if input.is_empty() && has_open_angle(&arguments) {
+        return Err(input.error("expected `>`"));
+    }
     let output = output(input)?;
     generics.where_clause = input.parse()?;
     input.parse::<Option<Token![,]>>()?;
@@ -74,6 +78,17 @@ fn method(
         output,
         body,
     })
+}
+
+fn has_open_angle(arguments: &Group) -> bool {
+    let count = |wanted| {
+        arguments
+            .stream()
+            .into_iter()
+            .filter(|it| matches!(it, TokenTree::Punct(it) if it.as_char() == wanted))
+            .count()
+    };
+    count('<') > count('>')
 }
 
 /// Parses the return type. Like the compiler, accepts `:` and `=>` in place of the arrow.
