@@ -329,7 +329,7 @@ pub(super) async fn probe(shared: &Shared, during: Duration) -> Vec<Contact> {
                 let (client, mut times) = (ControlClient::new(channel?), Vec::new());
                 while times.len() < 3 || Instant::now() < end {
                     let began = Instant::now();
-                    // Only the check before a move waits. A member that is down would delay each step.
+                    // Only the checks that can stop a move wait. A member that is down would delay each step.
                     ask(&client, patience, during.is_zero() && times.is_empty()).await?;
                     times.push(began.elapsed());
                     sleep(PAUSE.min(during)).await;
