@@ -8,8 +8,8 @@ mod page;
 /// The service of the server.
 #[iroh_service(package = "chat.v1")]
 pub trait Room {
-    /// Sends a line to everyone.
-    #[rpc(deadline = "10s", max_message = "4KiB")]
+    /// Sends a line to everyone. `inline` keeps the lines of a page in order.
+    #[rpc(inline, deadline = "10s", max_message = "4KiB")]
     async fn say(&self, name: String, text: String) -> Result<()>;
 
     /// Returns the recent lines that are newer than `after_micros`, and then each new line.
