@@ -6,6 +6,7 @@ use blixard_node::{
     status::Admin,
 };
 use blixard_rpc::{Code, Context, Status};
+use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::user::{Running, User};
@@ -31,6 +32,36 @@ async fn cluster(count: u64) -> (User, Vec<Running>) {
     user.fails("blixard vm ls", 2, "BLIXARD_CLUSTER").await;
     user.set("BLIXARD_CLUSTER", "demo");
     (user, nodes)
+}
+
+#[tokio::test]
+async fn commands_tell_a_stopped_cluster_from_a_new_one_and_a_refused_key() {
+    let mut user = User::new();
+    user.ok("blixard node init demo 1").await;
+    user.set("BLIXARD_CLUSTER", "demo");
+    let commands = [
+        "member ls",
+        "node token --role viewer",
+        "node backup demo all.tar",
+        "node begin demo",
+        "node inspect",
+        "kv ls",
+    ];
+    let lines = commands.map(|it| format!("blixard {it}"));
+    join_all(lines.iter().map(|it| user.fails(it, 3, "UNAVAILABLE"))).await;
+
+    let _node = user
+        .start("READY", "blixard node run demo/node-1.toml 2>1.log")
+        .await;
+    user.fails("blixard node status", 1, "blixard node begin")
+        .await;
+    user.ok("blixard node begin demo").await;
+    user.ok("blixard node join $(blixard node token --role viewer) viewer")
+        .await;
+    user.ok("blixard member rm demo $(blixard key show viewer/client/secret)")
+        .await;
+    user.fails("blixard member ls viewer", 1, "accepts the call")
+        .await;
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ pub(crate) enum Kv {
     Put {
         /// Name of the key
         key: String,
-        /// Text of the value [default: standard input]
+        /// Text of the value [default: standard input, without a byte order mark]
         #[arg(allow_negative_numbers = true)]
         value: Option<String>,
     },

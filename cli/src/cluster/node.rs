@@ -6,6 +6,7 @@ use blixard_node::{
     admin::status::NO_LEADER,
     command::{MemberCommand, NodeCommand},
 };
+use blixard_rpc::Code;
 use blixard_services::{
     node::{NodeHealth as _, NodeHealthClient, ServingState},
     status::{NodeStatus as _, NodeStatusClient, RaftRole},
@@ -61,7 +62,13 @@ impl Node {
                 scope
                     .with(output, async |nodes| {
                         match Vec::from_iter(nodes.selected())[..] {
-                            [id] => view.show(async || Ok(nodes.channel(id)), output).await,
+                            [id] => {
+                                let shown = view.show(async || Ok(nodes.channel(id)), output).await;
+                                shown.map_err(|error| match error.code {
+                                    Some(Code::Unavailable) => error.not_connected(),
+                                    _ => error,
+                                })
+                            }
                             ref all => Err(Error::usage(format!(
                                 "choose one of the nodes {all:?} with --node"
                             ))),
@@ -135,6 +142,9 @@ async fn status(nodes: &Nodes) -> Result<()> {
     Err(Error::failed(match nodes.admin.leader().await.or(named) {
         Some(leader) => {
             format!("node {leader} leads, but the nodes {sick:?} do not serve: see their reasons")
+        }
+        None if answers.found.iter().all(|it| it.1.1.term == 0) => {
+            "no leader is known: if the cluster is new, run `blixard node begin`".to_owned()
         }
         None => NO_LEADER.to_owned(),
     }))

@@ -289,6 +289,9 @@ pub(super) fn of_node(id: u64, status: Status) -> Error {
 
 pub(super) fn failure(error: Failure) -> Error {
     match error.downcast::<Status>() {
+        Ok(status) if status.code() == Code::Unavailable && !status.was_accepted() => {
+            Error::from(*status).not_connected()
+        }
         Ok(status) => (*status).into(),
         Err(error) => Error::failed(
             error

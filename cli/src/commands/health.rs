@@ -46,7 +46,7 @@ impl Health {
         checked.map_err(|error| {
             let message = match error.code {
                 Some(Code::Unimplemented) => "the server does not offer this call of grpc.health.v1; add that service, or use `blixard ping`",
-                Some(Code::NotFound) => "the server reports no health for this service; check that the name includes the package, or leave it out",
+                Some(Code::NotFound) => "the server reports no health for this service; leave out the name to ask about the whole server, or check that it includes the package",
                 _ => return error,
             };
             Error { message: message.to_owned(), ..error }

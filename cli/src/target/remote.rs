@@ -235,6 +235,10 @@ impl Remote {
 
     /// Adds the next step to errors that the connection or the key has caused.
     pub(crate) fn advise(&self, mut error: Error) -> Error {
+        error.message = error
+            .message
+            .replace("ClientTls::mutual", "--cert and --cert-key")
+            .replace("ClientTls::server_name", "--servername");
         error.message += match (error.code, &self.0) {
             (Some(Code::Unavailable), _) if error.exit == Exit::Unreachable => {
                 " (`blixard doctor` checks each step)"

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use blixard_rpc::{
-    CallOptions, Channel, Code, Pool,
+    CallOptions, Channel, Code, Pool, Status,
     runner::{Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Prefer},
     status::OneLine,
     transport::{
@@ -163,7 +163,7 @@ impl Admin {
                 (id, channel, answer)
             });
         }
-        let (mut without_leader, mut problems) = (None, String::new());
+        let (mut without_leader, mut problems) = (None, BTreeMap::new());
         while let Some(answer) = asked.join_next().await {
             let (id, channel, answer) = answer?;
             let cluster = ClusterAdminClient::new(channel);
@@ -172,10 +172,10 @@ impl Admin {
                 // A node that has lost its data knows no members.
                 Ok(status) if status.members.is_empty() && without_leader.is_some() => {}
                 Ok(_) => without_leader = Some(cluster),
-                Err(error) => problems += &format!("\n  node {id}: {error}"),
+                Err(status) => drop(problems.insert(id, status)),
             }
         }
-        without_leader.ok_or_else(|| format!("no member of the cluster responds:{problems}\n(if the addresses have changed, or this key was removed, see `blixard node repair --help`)").into())
+        without_leader.ok_or_else(|| no_member(&problems).into())
     }
 
     /// Returns whether a list may replace the members that this client knows. The list must come
@@ -199,6 +199,24 @@ impl Admin {
     pub async fn close(self) {
         self.endpoint.close().await;
     }
+}
+
+/// Combines the failures of all members. The code of a member that was reached takes precedence.
+fn no_member(problems: &BTreeMap<u64, Status>) -> Status {
+    let answer = problems
+        .values()
+        .map(Status::code)
+        .find(|it| !matches!(it, Code::Unavailable | Code::DeadlineExceeded));
+    let (code, verb) = answer.map_or((Code::Unavailable, "responds"), |it| {
+        (it, "accepts the call")
+    });
+    let reasons =
+        Vec::from_iter(problems.iter().map(|(id, it)| format!("node {id}: {it}"))).join("; ");
+    let message = format!(
+        "no member of the cluster {verb}: {reasons} (if the addresses have changed, or this key was \
+         removed, see `blixard node repair --help`)"
+    );
+    Status::new(code, message).with_not_accepted()
 }
 
 /// Forms a cluster from the members. Needed once.
