@@ -16,7 +16,9 @@ export function launch() {
     "--headless", "--disable-gpu", "--no-first-run", "--remote-debugging-pipe", `--user-data-dir=${profile}`,
     // No name resolves, so that all traffic stays on loopback.
     "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-    "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-features=MediaRouter",
+    "--disable-background-networking", "--disable-component-update", "--disable-sync",
+    // The timers of a hidden tab would run only once a minute, which exceeds the limits of the tests.
+    "--disable-features=MediaRouter,IntensiveWakeUpThrottling",
     ...(process.getuid?.() === 0 ? ["--no-sandbox"] : []),
   ];
   const child = spawn(process.env.CHROMIUM ?? "chromium", flags, { stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"] });
