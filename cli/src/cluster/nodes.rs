@@ -2,7 +2,7 @@
 
 use std::{io::ErrorKind, path::PathBuf, sync::Arc, time::Duration};
 
-use blixard_node::{Failure, command::default_folder, status::Admin};
+use blixard_node::{Failure, command::default_folder, replica::api::KvError, status::Admin};
 use blixard_rpc::{Channel, Code, Status, runner::Prefer};
 use clap::Args;
 use futures_util::future::join_all;
@@ -288,7 +288,10 @@ pub(super) fn of_node(id: u64, status: Status) -> Error {
 }
 
 pub(super) fn failure(error: Failure) -> Error {
-    match error.downcast::<Status>() {
+    let status = error
+        .downcast::<KvError>()
+        .map(|it| Box::new(Status::from(*it)));
+    match status.or_else(|error| error.downcast()) {
         Ok(status) if status.code() == Code::Unavailable && !status.was_accepted() => {
             Error::from(*status).not_connected()
         }
