@@ -16,6 +16,7 @@ use crate::{
     Failure,
     cluster::dialler::Dialler,
     config::{MemberSettings, NodeConfig},
+    control::OwnFolder,
     layout::Layout,
     replica::Kv,
 };
@@ -66,7 +67,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
         );
         return Ok(());
     }
-    recovery.finish()?;
+    OwnFolder::renew(&config, recovery.finish()?);
     config.own_data()?;
     println!(
         "\nNode {id} is a cluster of its own now:\n  node run {}\nThe other nodes must not start with their old data. Add new ones with `node token --role node`.\nTo take a node back with its machines, move only `raft` and `revoked` out of its data folder, start it, and run `member add`.\nRemove again any peer that was removed after the last entry of node {id}: `node member ls` lists them.",

@@ -13,6 +13,7 @@ use crate::{
     admin::recover::alive,
     archive::{self, Omissions, RESTORED, fingerprints},
     config::NodeConfig,
+    control::OwnFolder,
     durable,
     replica::Kv,
 };
@@ -50,11 +51,12 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
         if machines {
             check_files(&config, &draft.0)?;
         }
+        let mut store = None;
         if !machines_only {
             let options = StoreOptions::default().member(&config.raft.cluster, id);
             let snapshot = SnapshotFile::open(draft.0.join(archive::STATE))?;
             let raft = draft.0.join("raft");
-            restore(&raft, Kv, &options, &snapshot, me.info())?;
+            store = Some(restore(&raft, Kv, &options, &snapshot, me.info())?);
         }
         // The data of the engine comes last, because without it the node cannot serve an incomplete folder.
         for name in ["run", archive::RECORDS, "raft"] {
@@ -69,6 +71,9 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
         let user = user.unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()));
         durable::write_private(&data.join(RESTORED), &format!("{user}\n{}", path.display()))?;
         durable::sync(data)?;
+        if let Some(store) = store {
+            OwnFolder::renew(&config, store);
+        }
         Ok((machines, missing))
     })();
     if done.is_err() && is_new {

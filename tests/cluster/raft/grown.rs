@@ -62,6 +62,23 @@ async fn a_single_node_in_doubt_leads_only_after_a_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovered_folder_does_not_count_as_lost_before_it_has_led() {
+    let mut cluster = Cluster::found().await;
+    let own = cluster.data(1);
+    cluster.reason(1, str::is_empty).await;
+    cluster.kill_all(&[1]).await;
+    data::rename(&own, &cluster.path("aside"));
+    data::copy(&cluster.path("aside"), &own);
+    recover::run(&cluster.path("node-1.toml"), true)
+        .await
+        .unwrap();
+    data::rename(&own, &cluster.path("recovered"));
+    data::copy(&cluster.path("recovered"), &own);
+    cluster.start_all(&[1]).await;
+    cluster.check_founder_waits().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_do_not_believe_an_old_copy_of_the_first_node() {
     let mut cluster = Cluster::grow().await;
     let admin = cluster.admin.as_ref().unwrap();

@@ -5,10 +5,11 @@
 
 use std::{
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
 
+use blixard_raft_transport::openraft::StoreId;
 use blixard_rpc::{Result, Status, call::Request, status::OneLine};
 
 use super::super::shared::Shared;
@@ -25,7 +26,7 @@ pub(crate) struct OwnFolder {
 
 impl OwnFolder {
     pub(crate) fn open(shared: Shared, config: &NodeConfig) -> Self {
-        let file = config.key_file().map(|key| durable::beside(key, ".folder"));
+        let file = note_file(config);
         let noted = file.as_ref().and_then(|it| fs::read_to_string(it).ok());
         let noted = Mutex::new(noted.map(|it| it.trim().to_owned()));
         Self {
@@ -33,6 +34,14 @@ impl OwnFolder {
             data: config.node.data.clone(),
             file,
             noted,
+        }
+    }
+
+    /// Notes the new id that a recovery or a restore has given to the folder of a stopped node.
+    pub(crate) fn renew(config: &NodeConfig, id: StoreId) {
+        // The node creates a missing note itself, with the right owner.
+        if let Some(file) = note_file(config).filter(|it| it.exists()) {
+            write_note(&file, &id.to_string());
         }
     }
 
@@ -57,10 +66,8 @@ impl OwnFolder {
             && shared.directory.has_id(id)
             && !shared.is_superseded(id, &own)
         {
-            if let Some(file) = &self.file
-                && let Err(error) = durable::replace(file, &format!("{own}\n"))
-            {
-                tracing::warn!(?file, error = %OneLine(&error), "the data folder cannot be noted, so only a leader can detect its loss");
+            if let Some(file) = &self.file {
+                write_note(file, &own);
             }
             *noted = Some(own);
             return None;
@@ -77,6 +84,16 @@ impl OwnFolder {
                 self.data.display()
             )
         })
+    }
+}
+
+fn note_file(config: &NodeConfig) -> Option<PathBuf> {
+    config.key_file().map(|key| durable::beside(key, ".folder"))
+}
+
+fn write_note(file: &Path, id: &str) {
+    if let Err(error) = durable::replace(file, &format!("{id}\n")) {
+        tracing::warn!(?file, error = %OneLine(&error), "the data folder cannot be noted, so only a leader can detect its loss");
     }
 }
 
