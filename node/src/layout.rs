@@ -4,9 +4,10 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, Write as _},
-    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use blixard_rpc::transport::iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey};
@@ -254,6 +255,15 @@ impl Layout {
     }
 }
 
+/// Leaves a closed connection on a port. For a minute, Linux then gives the port only to programs that name it.
+pub(crate) fn reserve(listener: &TcpListener) {
+    let connect = |address| TcpStream::connect_timeout(&address, Duration::from_millis(100));
+    if let Ok(_client) = listener.local_addr().and_then(connect) {
+        // The side that closes first keeps its port.
+        drop(listener.accept());
+    }
+}
+
 /// Returns free addresses on the loopback interface for a number of members: one for iroh and one for gRPC.
 ///
 /// # Errors
@@ -267,6 +277,7 @@ pub fn free_addresses(members: u64) -> io::Result<Vec<(SocketAddr, SocketAddr)>>
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         addresses.push((udp.local_addr()?, tcp.local_addr()?));
+        reserve(&tcp);
         held.push((udp, tcp));
     }
     Ok(addresses)

@@ -26,7 +26,7 @@ use crate::{
         authority::{self, Authority, CLIENT_VALIDITY, NODE_VALIDITY},
     },
     durable::{self, create_folder, write_private},
-    layout::{Layout, Member, free_addresses},
+    layout::{Layout, Member, free_addresses, reserve},
     program::program,
     relays::{RelayArgs, Relays},
 };
@@ -310,6 +310,7 @@ fn on_this_machine(nodes: u64) -> Result<Vec<Place>, Failure> {
     let mut places = Vec::new();
     for (id, (iroh, grpc)) in (1..).zip(free_addresses(nodes)?) {
         let page = TcpListener::bind("127.0.0.1:0")?;
+        reserve(&page);
         places.push(Place {
             id,
             names: vec![grpc.ip().to_string()],

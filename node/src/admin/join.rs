@@ -281,6 +281,10 @@ impl Place {
             );
             let metrics = if port == 0 { 0 } else { port.saturating_add(1) };
             let page = TcpListener::bind((Ipv4Addr::LOCALHOST, metrics))?;
+            if port == 0 {
+                crate::layout::reserve(&tcp);
+                crate::layout::reserve(&page);
+            }
             Ok([udp.local_addr()?, tcp.local_addr()?, page.local_addr()?])
         };
         let listen_at = bound().map_err(|error| {
