@@ -61,15 +61,16 @@ test("several refused messages all stay in the field", async () => {
   assert.equal(await ada.run(() => document.forms[0].text.value), "one two");
 });
 
-for (const signal of ["SIGTERM", "SIGKILL"]) {
-  test(`tabs reconnect after ${signal} and 15 s without a server`, async () => {
+// After the longest outage, a handshake has waited for the relay for about ten seconds.
+for (const [signal, seconds] of [["SIGTERM", 15], ["SIGKILL", 15], ["SIGKILL", 17.5]]) {
+  test(`tabs reconnect after ${signal} and ${seconds} s without a server`, async () => {
     await server.stop(signal);
-    const outage = sleep(15_000);
+    const outage = sleep(seconds * 1000);
     for (const tab of [ada, grace]) await shows(tab, "#state", "Connecting…");
     await outage;
     server = await serve(server.page.port, server.relay.port);
     await within(20, online(2, ada, grace));
-    await say(grace, `Back after ${signal}`);
+    await say(grace, `Back after ${signal} and ${seconds} s`);
     await haveAllLines(ada, grace);
   });
 }

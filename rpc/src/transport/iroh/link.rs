@@ -434,7 +434,14 @@ impl Link for IrohLink {
         let began = Instant::now();
         loop {
             let peer = self.connection.remote_id();
-            let new = handle.dial(peer.into(), dial).await;
+            let mut new = handle.dial(peer.into(), dial).await;
+            // iroh keeps packets while it has no relay, so the round trip can include the outage.
+            let was_held_up = |it: &Connection| {
+                Self::direct_path(it).is_none() && it.rtt(PathId::ZERO) > Some(KEEP_ALIVE)
+            };
+            if new.as_ref().is_ok_and(was_held_up) {
+                new = handle.dial(peer.into(), dial).await;
+            }
             let round_trip = match &new {
                 Ok(new) => Some(new.rtt(PathId::ZERO).unwrap_or_default()),
                 Err(error) => is_answer(error).then_some(Duration::ZERO),
