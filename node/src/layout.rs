@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, Write as _},
-    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     time::Duration,
@@ -255,13 +255,18 @@ impl Layout {
     }
 }
 
-/// Leaves a closed connection on a port. For a minute, Linux then gives the port only to programs that name it.
-pub(crate) fn reserve(listener: &TcpListener) {
-    let connect = |address| TcpStream::connect_timeout(&address, Duration::from_millis(100));
-    if let Ok(_client) = listener.local_addr().and_then(connect) {
+/// Binds a TCP port that a node will use later. For port 0, it leaves a closed connection on the chosen
+/// port, which Linux then gives for a minute only to programs that name it.
+pub(crate) fn reserve(ip: impl Into<IpAddr>, port: u16) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind((ip.into(), port))?;
+    if port == 0
+        && let Ok(_client) =
+            TcpStream::connect_timeout(&listener.local_addr()?, Duration::from_millis(100))
+    {
         // The side that closes first keeps its port.
         drop(listener.accept());
     }
+    Ok(listener)
 }
 
 /// Returns free addresses on the loopback interface for a number of members: one for iroh and one for gRPC.
@@ -275,9 +280,8 @@ pub fn free_addresses(members: u64) -> io::Result<Vec<(SocketAddr, SocketAddr)>>
     let mut addresses = Vec::new();
     for _ in 0..members {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let tcp = reserve(Ipv4Addr::LOCALHOST, 0)?;
         addresses.push((udp.local_addr()?, tcp.local_addr()?));
-        reserve(&tcp);
         held.push((udp, tcp));
     }
     Ok(addresses)

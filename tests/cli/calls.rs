@@ -40,6 +40,13 @@ async fn all_shapes_work_with_all_kinds_of_targets() {
     user.write("client.pem", secrets.client.certificate());
     user.write("client.key", secrets.client.key());
     user.write("count.json", "{\n  \"from\": 1\n}\n");
+    for (name, advice) in [
+        ("localhost", "with --cert and --cert-key"),
+        ("other.test", "with --servername"),
+    ] {
+        let command = format!("blixard list https://{address} --cacert ca.pem --servername {name}");
+        user.fails(&command, 3, advice).await;
+    }
     user.ok("blixard target add saved $TLS").await;
     for target in [
         "$TICKET",

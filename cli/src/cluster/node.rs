@@ -6,7 +6,6 @@ use blixard_node::{
     admin::status::NO_LEADER,
     command::{MemberCommand, NodeCommand},
 };
-use blixard_rpc::Code;
 use blixard_services::{
     node::{NodeHealth as _, NodeHealthClient, ServingState},
     status::{NodeStatus as _, NodeStatusClient, RaftRole},
@@ -64,10 +63,7 @@ impl Node {
                         match Vec::from_iter(nodes.selected())[..] {
                             [id] => {
                                 let shown = view.show(async || Ok(nodes.channel(id)), output).await;
-                                shown.map_err(|error| match error.code {
-                                    Some(Code::Unavailable) => error.not_connected(),
-                                    _ => error,
-                                })
+                                shown.map_err(Error::at_node)
                             }
                             ref all => Err(Error::usage(format!(
                                 "choose one of the nodes {all:?} with --node"

@@ -275,16 +275,11 @@ impl<T> Answers<T> {
 }
 
 pub(super) fn of_node(id: u64, status: Status) -> Error {
-    let exit = if status.code() == Code::Unavailable {
-        Exit::Unreachable
-    } else {
-        Exit::Failed
-    };
     Error {
-        exit,
         message: format!("node {id}: {}", status.message()),
         ..status.into()
     }
+    .at_node()
 }
 
 pub(super) fn failure(error: Failure) -> Error {
@@ -292,9 +287,7 @@ pub(super) fn failure(error: Failure) -> Error {
         .downcast::<KvError>()
         .map(|it| Box::new(Status::from(*it)));
     match status.or_else(|error| error.downcast()) {
-        Ok(status) if status.code() == Code::Unavailable && !status.was_accepted() => {
-            Error::from(*status).not_connected()
-        }
+        Ok(status) if !status.was_accepted() => Error::from(*status).at_node(),
         Ok(status) => (*status).into(),
         Err(error) => Error::failed(
             error

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
     fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -309,8 +309,7 @@ fn on_this_machine(nodes: u64) -> Result<Vec<Place>, Failure> {
     let mut held = Vec::new();
     let mut places = Vec::new();
     for (id, (iroh, grpc)) in (1..).zip(free_addresses(nodes)?) {
-        let page = TcpListener::bind("127.0.0.1:0")?;
-        reserve(&page);
+        let page = reserve(Ipv4Addr::LOCALHOST, 0)?;
         places.push(Place {
             id,
             names: vec![grpc.ip().to_string()],

@@ -3,7 +3,7 @@
 use std::{
     ffi::OsString,
     fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -30,6 +30,7 @@ use crate::{
         token::{Token, hex},
     },
     durable::{self, create_folder, write_private},
+    layout::reserve,
     program::program,
 };
 
@@ -275,16 +276,9 @@ impl Place {
         };
         let bound = || -> io::Result<_> {
             // All sockets are open until the ports are chosen, so that the ports are different.
-            let (udp, tcp) = (
-                UdpSocket::bind((all, port))?,
-                TcpListener::bind((all, port))?,
-            );
+            let (udp, tcp) = (UdpSocket::bind((all, port))?, reserve(all, port)?);
             let metrics = if port == 0 { 0 } else { port.saturating_add(1) };
-            let page = TcpListener::bind((Ipv4Addr::LOCALHOST, metrics))?;
-            if port == 0 {
-                crate::layout::reserve(&tcp);
-                crate::layout::reserve(&page);
-            }
+            let page = reserve(Ipv4Addr::LOCALHOST, metrics)?;
             Ok([udp.local_addr()?, tcp.local_addr()?, page.local_addr()?])
         };
         let listen_at = bound().map_err(|error| {

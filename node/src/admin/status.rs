@@ -119,7 +119,7 @@ impl Admin {
                 asked.spawn(async move { health.check().await.map_err(|it| it.code()) });
             }
             while let Some(Ok(answer)) = asked.join_next().await {
-                if !matches!(answer, Err(Code::Unavailable | Code::DeadlineExceeded)) {
+                if answer.err().is_none_or(was_reached) {
                     return began.elapsed();
                 }
             }
@@ -201,12 +201,16 @@ impl Admin {
     }
 }
 
+const fn was_reached(code: Code) -> bool {
+    !matches!(code, Code::Unavailable | Code::DeadlineExceeded)
+}
+
 /// Combines the failures of all members. The code of a member that was reached takes precedence.
 fn no_member(problems: &BTreeMap<u64, Status>) -> Status {
     let answer = problems
         .values()
         .map(Status::code)
-        .find(|it| !matches!(it, Code::Unavailable | Code::DeadlineExceeded));
+        .find(|it| was_reached(*it));
     let (code, verb) = answer.map_or((Code::Unavailable, "responds"), |it| {
         (it, "accepts the call")
     });

@@ -147,3 +147,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     paths.sort();
     paths
 }
+
+/// Moves a data folder aside, and puts a copy in its place.
+pub(crate) fn replace_by_copy(own: &Path, aside: &Path) {
+    rename(own, aside);
+    copy(aside, own);
+}

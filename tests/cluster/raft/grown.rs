@@ -44,8 +44,7 @@ async fn a_single_node_in_doubt_leads_only_after_a_confirmation() {
             .unwrap();
         cluster.kill_all(&[1]).await;
         if is_moved {
-            data::rename(&own, &cluster.path("aside"));
-            data::copy(&cluster.path("aside"), &own);
+            data::replace_by_copy(&own, &cluster.path("aside"));
         } else {
             Damage::LastCommit.apply(&DataFile::Log.path(&own), "last", &mut seed);
         }
@@ -67,13 +66,11 @@ async fn a_recovered_folder_does_not_count_as_lost_before_it_has_led() {
     let own = cluster.data(1);
     cluster.reason(1, str::is_empty).await;
     cluster.kill_all(&[1]).await;
-    data::rename(&own, &cluster.path("aside"));
-    data::copy(&cluster.path("aside"), &own);
+    data::replace_by_copy(&own, &cluster.path("aside"));
     recover::run(&cluster.path("node-1.toml"), true)
         .await
         .unwrap();
-    data::rename(&own, &cluster.path("recovered"));
-    data::copy(&cluster.path("recovered"), &own);
+    data::replace_by_copy(&own, &cluster.path("recovered"));
     cluster.start_all(&[1]).await;
     cluster.check_founder_waits().await;
 }
