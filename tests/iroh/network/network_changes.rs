@@ -141,7 +141,8 @@ const MAX_DETECTION_TIME: Duration = Duration::from_secs(9);
 #[test]
 fn a_killed_process_is_detected_by_its_closed_port() {
     in_lab(&[], || {
-        // A server asks the port of a client only in its own private network.
+        // A server asks the port of a client only in its own private network. The router also has a
+        // public address, to which iroh sometimes moves the connection.
         let site = Site::new(Nat::Vpn, Link::default());
         let (server, ticket) = serve(&site, "");
         let [killed, survivor] =

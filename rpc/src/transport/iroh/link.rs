@@ -63,8 +63,8 @@ pub struct IrohLink {
     /// Maximum silence of the peer, if configured.
     max_silence: Option<Duration>,
     stream_window_bytes: u32,
-    /// Whether this side has dialled the peer at its addresses alone. Any socket of this machine can
-    /// then reach the peer, without the hole that a relay helps to punch into a NAT.
+    /// Whether this side has dialled the peer at its addresses alone, or the peer has dialled from a private
+    /// address. Any socket of this machine can then reach the peer, without a hole in a NAT.
     is_direct: bool,
     /// Whether this handle carries the calls of the side that has accepted the connection.
     is_reversed: bool,
@@ -138,13 +138,16 @@ impl IrohLink {
 
     /// Wraps an accepted connection, and leaves its settings unchanged.
     pub(super) fn accepted(connection: Connection) -> Self {
+        // iroh may later select a public address of the same host.
+        let is_direct =
+            Self::direct_path(&connection).is_some_and(|(from, _)| port::is_local(from.ip()));
         Self {
             connection,
             endpoint: None,
             max_silence: None,
             // The client may be far.
             stream_window_bytes: FAR_STREAM_WINDOW_BYTES,
-            is_direct: false,
+            is_direct,
             is_reversed: false,
             keep_alive: KEEP_ALIVE,
             shared: Arc::default(),
@@ -407,7 +410,7 @@ impl Link for IrohLink {
         // A client on the internet is usually behind NAT.
         let may_ask = match self.endpoint {
             Some(_) => self.is_direct,
-            None => self.max_silence.is_none() && port::is_local(address.ip()),
+            None => self.max_silence.is_none() && (self.is_direct || port::is_local(address.ip())),
         };
         let is_proof = may_ask && !has_relay
             || port::is_own(address) && (self.endpoint.is_some() || self.max_silence.is_none());
