@@ -59,15 +59,6 @@ impl Error {
         Self::usage(format!("cannot {verb} {}: {cause}", path.display()))
     }
 
-    /// Sets the exit code of a call to a node. Such channels connect with their first call.
-    #[cfg(feature = "node")]
-    pub(crate) fn at_node(self) -> Self {
-        match self.code {
-            Some(Code::Unavailable) => self.not_connected(),
-            _ => self,
-        }
-    }
-
     /// Sets the exit code of a failure to connect. A server that refuses the client was reached.
     pub(crate) fn not_connected(mut self) -> Self {
         if !self.code.is_some_and(is_refusal) {

@@ -274,6 +274,16 @@ impl<T> Answers<T> {
     }
 }
 
+impl Error {
+    /// Sets the exit code of a call to a node. Such channels connect with their first call.
+    pub(super) fn at_node(self) -> Self {
+        match self.code {
+            Some(Code::Unavailable) => self.not_connected(),
+            _ => self,
+        }
+    }
+}
+
 pub(super) fn of_node(id: u64, status: Status) -> Error {
     Error {
         message: format!("node {id}: {}", status.message()),
