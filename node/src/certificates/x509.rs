@@ -35,6 +35,8 @@ impl Fields {
 
     fn of_der(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
+        // The parser accepts bytes after the key, and then returns a truncated key.
+        key_bytes(certificate.public_key().raw)?;
         let (subject, valid) = (certificate.subject(), certificate.validity());
         let common_name = subject.iter_common_name().next();
         let common_name = common_name.and_then(|it| it.as_str().ok());
@@ -103,10 +105,15 @@ mod tests {
             assert_eq!(key_bytes(&fields.public_key).unwrap(), key.public_key_raw());
         }
         let half = &pem[..pem.len() / 2];
+        let mut short_key = pem::parse(&pem).unwrap().into_contents();
+        let key = key.public_key_raw();
+        let at = short_key.windows(key.len()).position(|it| it == key);
+        short_key[at.unwrap() - 2] -= 1;
         for damaged in [
             format!("{pem}{half}"),
             format!("{half}{pem}"),
             pem.replacen("MII", "AAA", 1),
+            pem::encode(&pem::Pem::new("CERTIFICATE", short_key)),
         ] {
             assert!(Fields::of_pem(&damaged).is_none(), "{damaged}");
         }
