@@ -93,6 +93,8 @@ impl Cluster<'_> {
 
     async fn carry(&self, mode: &str) {
         for member in &self.layout.members {
+            // After a restart of the node, the client needs longer than one deadline to connect again.
+            self.status(member.id).await;
             let node = self.client.node(member.id).unwrap();
             node.carry(mode.to_owned()).await.unwrap();
         }
