@@ -93,6 +93,7 @@ impl Caller {
         if ledger.below(12) == 0 {
             return drop(timeout(Duration::from_millis(ledger.random(0..30)), call).await);
         }
+        let is_closed = self.is_closed && ledger.facts().closing.contains(&self.from);
         let Ok(result) = timeout(deadline + SECOND / 100, call).await else {
             return ledger.check(false, || format!("3: call {id} outlasts its deadline"));
         };
@@ -107,7 +108,7 @@ impl Caller {
                         format!("8: no metric counts call {id}")
                     });
                 } else {
-                    ledger.check(!self.is_closed, || {
+                    ledger.check(!is_closed, || {
                         format!("4: call {id} passes a closed channel")
                     });
                 }

@@ -305,6 +305,7 @@ impl Scenario {
         // This fault has no end.
         drop(ledger.trouble([node; 2], Kind::Outage));
         self.ledger.hosts[node].spawn(async move {
+            ledger.facts().closing.push(node);
             caller.flush(true).await;
             for server in 0..ledger.servers {
                 ledger

@@ -55,6 +55,11 @@ pub struct Worker(pub Ledger, pub Node);
 
 impl Worker {
     async fn work(&self, job: &Job, is_idempotent: bool) -> Result<Item> {
+        self.work_since(self.0.elapsed(), job, is_idempotent).await
+    }
+
+    /// Runs a job for a handler that was called at `began`.
+    async fn work_since(&self, began: Duration, job: &Job, is_idempotent: bool) -> Result<Item> {
         let (Self(ledger, node), id) = (self, job.id);
         ledger.check(
             is_idempotent
@@ -80,7 +85,9 @@ impl Worker {
             .get(&(job.caller as usize, *node))
             .copied()
             .flatten();
-        ledger.check(revoked.is_none(), || {
+        // An earlier handler can receive a message in the instant in which its connection is closed.
+        let is_closing = |at| began < at && ledger.elapsed() == at;
+        ledger.check(revoked.is_none_or(is_closing), || {
             format!("9: a revoked client has started call {id}")
         });
         if ledger.sickness(*node).0 {
@@ -97,8 +104,9 @@ impl Worker {
 
     /// Runs the first job of a stream, and checks the order of the others.
     async fn read(&self, mut jobs: Streaming<Job>) -> Result<Item> {
+        let began = self.0.elapsed();
         let first = jobs.next().await.expect("no stream is empty")?;
-        let done = self.work(&first, false).await?;
+        let done = self.work_since(began, &first, false).await?;
         let rest = Vec::from_iter(jobs.collect().await?.iter().map(|it| it.id));
         self.0.check(rest.iter().copied().eq(0..ITEMS), || {
             format!("1: call {} has the requests {rest:?}", first.id)
