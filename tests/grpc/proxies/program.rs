@@ -122,16 +122,19 @@ impl Server {
 
 /// Restarts one server after the other, with a pause between them.
 pub(crate) fn restart_each(servers: &mut [Server; 2]) {
+    restart_each_after(RESTART_PAUSE, servers);
+}
+
+pub(crate) fn restart_each_after(pause: Duration, servers: &mut [Server; 2]) {
     for restart in 0..2 * rounds() {
         if restart > 0 {
-            sleep(RESTART_PAUSE);
+            sleep(pause);
         }
         servers[restart % 2].restart();
     }
 }
 
-/// Pause between restarts. gRPC clients avoid a server that refused a connection for slightly less than this time, even if the server is
-/// back.
+/// Pause between the restarts of servers behind a proxy.
 const RESTART_PAUSE: Duration = Duration::from_millis(1500);
 
 /// Starts our server at an address with a port, or at `unix:` with a path.

@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, process::Command, thread::sleep, time::Duration};
 use crate::proxies::{
     clients::{Target, none_fails_during, with_hosts},
     folder::Folder,
-    program::{Server, free_port, restart_each},
+    program::{Server, free_port, restart_each_after},
     rounds,
     tools::skip,
 };
@@ -48,6 +48,8 @@ fn servers_restart_behind_a_name() {
         "rolling restart, name with two addresses",
         50,
         target,
-        || restart_each(&mut servers),
+        // As the manual advises. gRPC clients avoid an address for up to 1.2 s after one refusal, and
+        // 1.9 s after two. A busy client begins that time late.
+        || restart_each_after(Duration::from_secs(3), &mut servers),
     );
 }
