@@ -25,3 +25,19 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    /// rustc reports the repeated name, but still runs the macro.
+    #[test]
+    fn the_name_of_the_unknown_variant_may_be_repeated() {
+        for source in [
+            "enum Color { Red, Other, #[unknown] Other(i32) }",
+            "enum Shape { Circle(f32), Other, #[unknown] Other }",
+        ] {
+            let out = super::derive(&syn::parse_str(source).unwrap()).to_string();
+            assert!(syn::parse_file(&out).is_ok(), "{source}:\n{out}");
+            assert!(!out.contains("compile_error"), "{source}:\n{out}");
+        }
+    }
+}

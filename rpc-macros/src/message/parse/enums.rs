@@ -36,12 +36,10 @@ pub(super) fn enum_of(
             );
         }
     }
-    let is_unknown =
-        |variant: &SynVariant| unknown.is_some_and(|(unknown, _)| unknown.ident == variant.ident);
-    let known: Vec<_> = variants
-        .into_iter()
-        .filter(|variant| !is_unknown(variant))
-        .collect();
+    let mut known = variants;
+    if let Some((_, place)) = unknown {
+        known.remove(place);
+    }
     // The `#[unknown]` variant has no name in protobuf.
     for variant in &known {
         refuse_name(&variant.ident, errors);
