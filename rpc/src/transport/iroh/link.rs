@@ -399,21 +399,17 @@ impl Link for IrohLink {
         let Some((address, _)) = Self::direct_path(&self.connection) else {
             return false;
         };
-        if self
-            .endpoint
-            .as_ref()
-            .is_some_and(|it| it.is_deferred_by(self.connection.remote_id()))
-        {
+        let must_wait = match &self.endpoint {
+            Some(endpoint) => endpoint.is_deferred_by(self.connection.remote_id()),
+            None => self.max_silence.is_some(),
+        };
+        if must_wait {
             return false;
         }
         let has_relay = self.connection.paths().iter().any(|path| path.is_relay());
         // A client on the internet is usually behind NAT.
-        let may_ask = match self.endpoint {
-            Some(_) => self.is_direct,
-            None => self.max_silence.is_none() && (self.is_direct || port::is_local(address.ip())),
-        };
-        let is_proof = may_ask && !has_relay
-            || port::is_own(address) && (self.endpoint.is_some() || self.max_silence.is_none());
+        let may_ask = self.is_direct || self.endpoint.is_none() && port::is_local(address.ip());
+        let is_proof = may_ask && !has_relay || port::is_own(address);
         // Each check takes a socket, and all clients of a server can fall silent at once.
         static CHECKS: Semaphore = Semaphore::const_new(MAX_CLIENT_CHECKS);
         let place = self.endpoint.is_none().then(|| CHECKS.try_acquire());
