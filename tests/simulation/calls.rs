@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     ledger::{Kind, Ledger, Node, SECOND},
-    nodes::Posted,
+    nodes::{Close, Posted},
     service::{ITEMS, Item, Job, Work as _, WorkClient},
 };
 
@@ -26,8 +26,9 @@ pub struct Caller {
     pub posted: Posted,
     pub metrics: Metrics,
     pub is_duplex: bool,
-    /// Whether the client has closed its channel, or has removed the server.
-    pub is_closed: bool,
+    pub close: Option<Close>,
+    /// Whether the client has removed the server from its group.
+    pub is_removed: bool,
 }
 
 /// The receivers of a broadcast.
@@ -93,7 +94,7 @@ impl Caller {
         if ledger.below(12) == 0 {
             return drop(timeout(Duration::from_millis(ledger.random(0..30)), call).await);
         }
-        let is_closed = self.is_closed && ledger.facts().closing.contains(&self.from);
+        let is_closed = self.close.as_ref().is_some_and(|it| it.get().is_some());
         let Ok(result) = timeout(deadline + SECOND / 100, call).await else {
             return ledger.check(false, || format!("3: call {id} outlasts its deadline"));
         };
@@ -327,7 +328,7 @@ impl Caller {
                 .keys()
                 .any(|it| [(self.from, *to), (*to, self.from)].contains(it))
         };
-        if self.is_closed || self.to.iter().any(is_dismissed) {
+        if self.close.is_some() || self.is_removed || self.to.iter().any(is_dismissed) {
             return vec![Kind::Outage];
         }
         self.ledger.faults(self.from, &self.to, since)

@@ -35,8 +35,6 @@ pub struct Facts {
     pub troubles: Vec<Trouble>,
     /// Time since which a client (first) takes no calls of a server (second).
     pub dismissed: BTreeMap<(Node, Node), Duration>,
-    /// Clients that have begun to close their channel. A freeze can delay the task that closes it.
-    pub closing: Vec<Node>,
     /// Time since which a server (second) has revoked a client (first), or `None` after that has ended.
     pub revoked: BTreeMap<(Node, Node), Option<Duration>>,
     pub violations: Vec<String>,

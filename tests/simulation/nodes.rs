@@ -1,6 +1,6 @@
 //! Starts the servers and clients of a scenario, and watches their connections.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use blixard_rpc::middleware::{CallPolicy, MethodPolicy};
 use blixard_rpc::{
@@ -128,7 +128,7 @@ pub struct Client {
     pub group: Option<Group>,
     pub metrics: Metrics,
     pub posted: Posted,
-    pub is_closed: bool,
+    pub close: Option<Close>,
     /// Number of `Connected` states.
     pub connections: Arc<Mutex<usize>>,
 }
@@ -172,11 +172,14 @@ impl Client {
             group,
             metrics,
             posted: Posted::default(),
-            is_closed: false,
+            close: None,
             connections,
         }
     }
 }
+
+/// The order to close a channel. It is set when the client begins, which a freeze can delay.
+pub type Close = Arc<OnceLock<()>>;
 
 /// Chooses the members of a group.
 pub fn members(ledger: &Ledger, style: Style, all: &[Server]) -> (Vec<Node>, Vec<String>) {

@@ -107,7 +107,7 @@ impl Scenario {
         let channel = client
             .group
             .as_ref()
-            .filter(|_| ledger.below(2) == 0 && !client.is_closed)
+            .filter(|_| ledger.below(2) == 0 && client.close.is_none())
             .map_or_else(|| client.channel.clone(), |it| it.channel());
         Caller {
             ledger: ledger.clone(),
@@ -117,7 +117,8 @@ impl Scenario {
             posted: client.posted.clone(),
             metrics: client.metrics.clone(),
             is_duplex: client.style.offers(),
-            is_closed: client.is_closed,
+            close: client.close.clone(),
+            is_removed: false,
         }
     }
 
@@ -138,7 +139,8 @@ impl Scenario {
             posted: server.posted[to].clone(),
             metrics: server.metrics.clone(),
             is_duplex: true,
-            is_closed: client.is_closed || !client.servers.contains(&from),
+            close: client.close.clone(),
+            is_removed: !client.servers.contains(&from),
         }
     }
 
@@ -301,11 +303,11 @@ impl Scenario {
             ..self.forward(at)
         };
         let (ledger, node) = (self.ledger.clone(), caller.from);
-        self.clients[at].is_closed = true;
+        let close = self.clients[at].close.get_or_insert_default().clone();
         // This fault has no end.
         drop(ledger.trouble([node; 2], Kind::Outage));
         self.ledger.hosts[node].spawn(async move {
-            ledger.facts().closing.push(node);
+            close.get_or_init(|| ());
             caller.flush(true).await;
             for server in 0..ledger.servers {
                 ledger
@@ -319,7 +321,7 @@ impl Scenario {
 
     fn regroup(&mut self, at: usize) {
         let (ledger, client) = (&self.ledger, &mut self.clients[at]);
-        let Some(group) = client.group.as_ref().filter(|_| !client.is_closed) else {
+        let Some(group) = client.group.as_ref().filter(|_| client.close.is_none()) else {
             return;
         };
         let (servers, targets) = members(ledger, client.style, &self.servers);
