@@ -6,7 +6,7 @@ use crate::proxies::{
     clients::none_fails_during,
     folder::Folder,
     page::{block, replaced},
-    program::{Program, Server, free_port, restart_each},
+    program::{Program, RESTART_PAUSE, Server, free_port, restart_each},
     rounds,
     tools::find,
 };
@@ -61,7 +61,7 @@ fn servers_restart_behind_envoy() {
         return;
     };
     none_fails_during("rolling restart, Envoy", 50, envoy.address, || {
-        restart_each(&mut servers)
+        restart_each(&mut servers, RESTART_PAUSE)
     });
 }
 
@@ -93,6 +93,6 @@ fn servers_restart_behind_a_balancer_of_connections() {
         return;
     };
     none_fails_during("rolling restart, TCP balancer", 50, envoy.address, || {
-        restart_each(&mut servers)
+        restart_each(&mut servers, RESTART_PAUSE)
     });
 }

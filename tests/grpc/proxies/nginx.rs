@@ -6,7 +6,7 @@ use crate::proxies::{
     clients::{Client, Load, none_fails, none_fails_during},
     folder::Folder,
     page::{block, replaced},
-    program::{Program, Server, free_port, restart_each},
+    program::{Program, RESTART_PAUSE, Server, free_port, restart_each},
     rounds, tools,
 };
 
@@ -160,7 +160,7 @@ fn servers_restart_behind_nginx() {
         return;
     };
     none_fails_during("rolling restart, nginx", 50, nginx.address, || {
-        restart_each(&mut servers)
+        restart_each(&mut servers, RESTART_PAUSE)
     });
 }
 

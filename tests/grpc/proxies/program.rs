@@ -121,11 +121,7 @@ impl Server {
 }
 
 /// Restarts one server after the other, with a pause between them.
-pub(crate) fn restart_each(servers: &mut [Server; 2]) {
-    restart_each_after(RESTART_PAUSE, servers);
-}
-
-pub(crate) fn restart_each_after(pause: Duration, servers: &mut [Server; 2]) {
+pub(crate) fn restart_each(servers: &mut [Server; 2], pause: Duration) {
     for restart in 0..2 * rounds() {
         if restart > 0 {
             sleep(pause);
@@ -134,8 +130,9 @@ pub(crate) fn restart_each_after(pause: Duration, servers: &mut [Server; 2]) {
     }
 }
 
-/// Pause between the restarts of servers behind a proxy.
-const RESTART_PAUSE: Duration = Duration::from_millis(1500);
+/// Pause between the restarts of servers behind a proxy. It exceeds the 1.2 s for which a gRPC client
+/// waits after one failed connection.
+pub(crate) const RESTART_PAUSE: Duration = Duration::from_millis(1500);
 
 /// Starts our server at an address with a port, or at `unix:` with a path.
 pub(crate) fn serving(address: &str) -> Program {

@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, process::Command, thread::sleep, time::Duration};
 use crate::proxies::{
     clients::{Target, none_fails_during, with_hosts},
     folder::Folder,
-    program::{Server, free_port, restart_each_after},
+    program::{Server, free_port, restart_each},
     rounds,
     tools::skip,
 };
@@ -50,6 +50,6 @@ fn servers_restart_behind_a_name() {
         target,
         // As the manual advises. gRPC clients avoid an address for up to 1.2 s after one refusal, and
         // 1.9 s after two. A busy client begins that time late.
-        || restart_each_after(Duration::from_secs(3), &mut servers),
+        || restart_each(&mut servers, Duration::from_secs(3)),
     );
 }
