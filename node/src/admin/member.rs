@@ -26,6 +26,7 @@ use crate::{
     monitor::inventory,
     program::program,
     quoted::quoted,
+    relays::Relays,
 };
 
 /// Returns the members and the clients that have joined, as a table or as JSON.
@@ -117,7 +118,7 @@ pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
             replace: true,
             ..NewToken::default()
         };
-        Ok(next_step(&cluster.create_token(token).await?.token))
+        Ok(next_step(&create_token(folder, cluster, token).await?))
     })
     .await
 }
@@ -142,12 +143,11 @@ pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
 /// Returns an error if the id belongs to a node.
 pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
     let admin = Admin::current(folder).await?;
-    let created = admin.cluster().await?.create_token(token).await?;
-    let text = created.token.parse::<Token>()?;
-    println!("{}", text.text_with(&crate::relays::Relays::open(folder)?)?);
+    let text = create_token(folder, &admin.cluster().await?, token).await?;
+    println!("{text}");
     eprintln!(
         "\nThe token is a secret and works once. Its id is {}. {}",
-        token_id(&created.token)?,
+        token_id(&text)?,
         next_step("TOKEN")
     );
     admin.close().await;
@@ -186,6 +186,17 @@ pub(crate) async fn revoke_token(folder: &Path, token: &str) -> Result<(), Failu
         );
     }
     Ok(())
+}
+
+/// Creates a token, and returns its text with the relays that a peer behind NAT needs to join.
+async fn create_token(
+    folder: &Path,
+    cluster: &ClusterAdminClient,
+    token: NewToken,
+) -> Result<String, Failure> {
+    let relays = Relays::open(folder)?;
+    let created = cluster.create_token(token).await?;
+    Ok(created.token.parse::<Token>()?.text_with(&relays)?)
 }
 
 fn token_id(argument: &str) -> Result<String, String> {

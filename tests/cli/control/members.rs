@@ -1,6 +1,9 @@
 //! Members that are replaced, or get other addresses and certificates.
 
+use std::net::Ipv4Addr;
+
 use blixard_harness::{lab, tools::installed};
+use iroh_relay::server::{RelayConfig, Server, ServerConfig};
 
 use super::Cluster;
 
@@ -105,4 +108,28 @@ async fn a_node_that_knows_only_the_removal_of_the_leader_catches_up() {
     cluster
         .until("blixard member rm 4 && blixard node status")
         .await;
+}
+
+#[tokio::test]
+async fn the_successor_of_a_lost_node_gets_the_relays() {
+    if !lab::enter() {
+        return;
+    }
+    let mut config = ServerConfig::default();
+    config.relay = Some(RelayConfig::new((Ipv4Addr::LOCALHOST, 0)));
+    let relay = Server::spawn(config).await.unwrap();
+    let url = format!("http://{}", relay.http_addr().unwrap());
+    let mut cluster = Cluster::unformed(3, &format!("--relay {url}")).await;
+    cluster.form().await;
+    cluster.until("blixard member lead 1").await;
+    cluster.kill(3).await;
+    cluster
+        .until("blixard member replace 3 | grep -oP 'join \\K\\S+(?= FOLDER)' >token")
+        .await;
+    cluster
+        .ok("rm -r c/node-3 && blixard node join @token c/node-3 --listen 127.0.42.9 --port 7490")
+        .await;
+    cluster.ok(&format!("grep {url} c/node-3/node*.toml")).await;
+    cluster.up(3).await;
+    cluster.until("blixard member lead 3").await;
 }
