@@ -168,7 +168,7 @@ fn attempt(certificate: &Path, authority: &Path, valid: Duration) -> Duration {
                 .unwrap_or_default()
                 .as_secs()
                 / DAY;
-            // A warning, because nodes log only warnings by default.
+            // A warning, so that nodes that log only warnings report it too.
             tracing::warn!(file = ?certificate, days, "the TLS certificate was renewed");
             until
         }
