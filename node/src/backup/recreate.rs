@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blixard_rpc::{Context, Status, status::OneLine};
+use blixard_rpc::{Code, Context, Status, status::OneLine};
 use blixard_services::vm::{Change, Hardware, Vm, VmState, Vms as _, VmsClient};
 
 use super::{disk_files::DiskFiles, saved::Saved};
@@ -76,8 +76,10 @@ pub async fn recreate_with(
             problems += &format!("\n  node {node}: {}.", OneLine(status.message()));
             continue;
         }
+        let unsupported = set_hardware(&vms, &old).await?;
         let vm = configure(&vms, &old).await?;
-        let losses = losses(&vm, node, saved.as_ref().map(|it| it.created.as_str()));
+        let mut losses = losses(&vm, node, saved.as_ref().map(|it| it.created.as_str()));
+        losses.extend(unsupported);
         if let Some(saved) = saved {
             admin
                 .control(node)?
@@ -123,14 +125,52 @@ async fn find(path: &Path, vm: &Vm, lost: &[String]) -> Result<Saved, Failure> {
     found.complete()
 }
 
-/// Applies the settings that are not part of the specification.
+/// Applies the hardware of the lost machine. Returns the parts that the node does not support.
+async fn set_hardware(vms: &VmsClient, old: &Placed) -> Result<Vec<String>, Status> {
+    let edit = |part| {
+        vms.edit(
+            old.vm.name.clone(),
+            old.vm.spec.clone(),
+            part,
+            Change::default(),
+        )
+    };
+    let Hardware {
+        machine_type,
+        cpu_model,
+        network,
+        ..
+    } = &old.hardware;
+    edit(Hardware::default().with_network(*network)).await?;
+    let mut unsupported = Vec::new();
+    // Another version of QEMU must not prevent the recovery, so each part may fail on its own.
+    for (setting, value, part) in [
+        (
+            "machine type",
+            machine_type,
+            Hardware::default().with_machine_type(machine_type),
+        ),
+        (
+            "processor model",
+            cpu_model,
+            Hardware::default().with_cpu_model(cpu_model),
+        ),
+    ] {
+        match edit(part).await {
+            Ok(_) => {}
+            Err(status) if status.code() == Code::InvalidArgument => unsupported.push(format!(
+                "the {setting} {}, which the new node does not support",
+                OneLine(value)
+            )),
+            Err(status) => return Err(status),
+        }
+    }
+    Ok(unsupported)
+}
+
+/// Applies the health checks and the recovery policy of the lost machine.
 async fn configure(vms: &VmsClient, old: &Placed) -> Result<Vm, Status> {
-    let (name, hardware) = (
-        || old.vm.name.clone(),
-        Hardware::default().with_network(old.hardware.network),
-    );
-    vms.edit(name(), old.vm.spec.clone(), hardware, Change::default())
-        .await?;
+    let name = || old.vm.name.clone();
     for it in &old.vm.health_checks {
         vms.add_health_check(name(), it.check.clone(), Change::default())
             .await?;

@@ -1,6 +1,10 @@
 //! Machines whose hosts leave or are lost.
 
+use std::time::Duration;
+
 use blixard_harness::{lab, tools::installed};
+use blixard_node::{control::Placed, status::Admin};
+use tokio::time::{sleep, timeout};
 
 use super::{Cluster, manual};
 
@@ -166,4 +170,62 @@ async fn a_removed_node_stops_its_copy_and_a_namesake_is_not_restored() {
         .says("vm recreate web --backup old.tar", 1, "another one")
         .await;
     cluster.says("vm recreate web", 0, "web on node 1").await;
+}
+
+#[tokio::test]
+async fn a_recreated_machine_keeps_the_hardware_that_its_new_node_supports() {
+    if !installed("qemu-system-x86_64") || !lab::enter() {
+        return;
+    }
+    let mut cluster = with_images(2).await;
+    let types = cluster
+        .ok("qemu-system-x86_64 -machine help | grep -o '^pc-q35-[0-9.]*' | sort -Vr")
+        .await;
+    let [latest, known, unknown, ..] = Vec::from_iter(types.lines())[..] else {
+        panic!("too few machine types: {types}");
+    };
+    // The QEMU of node 1 lacks one type.
+    cluster.kill(1).await;
+    cluster.write(
+        "qemu",
+        format!(
+            "#!/bin/sh\ncase $* in *help) qemu-system-x86_64 \"$@\" | grep -vF {unknown} ;;\n\
+             *) exec qemu-system-x86_64 \"$@\" ;; esac\n"
+        ),
+    );
+    cluster
+        .ok(r#"chmod +x qemu && sed -i "/^\[vm]/a binary = '$PWD/qemu'" c/node-1/node*.toml"#)
+        .await;
+    cluster.up(1).await;
+    cluster.form().await;
+    let machines = [("web", known, known), ("old", unknown, latest)];
+    for (name, before, _) in machines {
+        cluster.ok(&format!("blixard {CREATE} {name} -n 2")).await;
+        let edit = format!("blixard vm edit {name} --machine-type {before} --cpu-model qemu64");
+        cluster.ok(&edit).await;
+    }
+    let admin = Admin::of(&cluster.path("c/admin")).await.unwrap();
+    let published = async {
+        let is_edited = |it: &Placed| it.hardware.cpu_model == "qemu64";
+        while !admin
+            .machines(None)
+            .await
+            .is_ok_and(|all| all.len() == machines.len() && all.iter().all(is_edited))
+        {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), published).await.unwrap();
+    admin.close().await;
+    cluster
+        .ok("blixard member rm 2 --force && blixard member lost 2")
+        .await;
+
+    for (name, before, after) in machines {
+        let said = cluster.ok(&format!("blixard vm recreate {name}")).await;
+        let loss = format!("lost: the machine type {before}");
+        assert_eq!(said.contains(&loss), before != after, "{said}");
+        let shown = cluster.ok(&format!("blixard vm show {name}")).await;
+        assert!(shown.contains(after) && shown.contains("qemu64"), "{shown}");
+    }
 }
