@@ -118,7 +118,8 @@ pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
             replace: true,
             ..NewToken::default()
         };
-        Ok(next_step(&create_token(folder, cluster, token).await?))
+        let text = create_token(folder, cluster, token).await?;
+        Ok(next_step(&token_id(&text)?, &text))
     })
     .await
 }
@@ -145,11 +146,7 @@ pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
     let admin = Admin::current(folder).await?;
     let text = create_token(folder, &admin.cluster().await?, token).await?;
     println!("{text}");
-    eprintln!(
-        "\nThe token is a secret and works once. Its id is {}. {}",
-        token_id(&text)?,
-        next_step("TOKEN")
-    );
+    eprintln!("\n{}", next_step(&token_id(&text)?, "TOKEN"));
     admin.close().await;
     Ok(())
 }
@@ -273,7 +270,7 @@ pub(super) async fn lost_with(admin: &Admin, id: u64, is_running: bool) -> Strin
         .filter(|it| it.node == id && !present.contains(&it.vm.uuid));
     lost.map(|it| {
         format!(
-            "\n{0} is lost: `blixard vm recreate {0}` creates it again",
+            "\n{0} is lost: `blixard vm recreate {0}` creates it again; add `--backup FILE` to restore its disks",
             OneLine(&it.vm.name)
         )
     })
@@ -283,8 +280,11 @@ pub(super) async fn lost_with(admin: &Admin, id: u64, is_running: bool) -> Strin
 const UNDO_REPLACE: &str =
     "\nif the old data folder still exists, start the node with it, and repeat this command";
 
-fn next_step(token: &str) -> String {
-    format!("On the new machine:\n  {} join {token} FOLDER", program())
+fn next_step(id: &str, token: &str) -> String {
+    format!(
+        "The token is a secret and works once. Its id is {id}. On the new machine:\n  {} join {token} FOLDER",
+        program()
+    )
 }
 
 /// Changes the cluster, and updates the list of members in the folder.
