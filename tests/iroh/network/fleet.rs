@@ -3,6 +3,7 @@
 use std::{
     fs,
     net::UdpSocket,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -155,6 +156,7 @@ fn servers_are_discovered_beside_malformed_announcements() {
 
 #[test]
 fn a_flood_of_announcements_empties_the_cache_and_keeps_the_list() {
+    static WARNINGS: AtomicUsize = AtomicUsize::new(0);
     in_lab(&[], || {
         lab::run(
             "ip link add near up type veth peer far; ip link set far up
@@ -175,8 +177,16 @@ fn a_flood_of_announcements_empties_the_cache_and_keeps_the_list() {
             while soon(lists.next()).await.unwrap()[0].services.is_empty() {}
             while hearings.try_recv().is_ok() {}
             let socket = UdpSocket::bind("10.9.0.1:0").unwrap();
-            // The server is new only to a cache that was emptied.
-            for number in (0..100_000).take_while(|_| hearings.is_empty()) {
+            tracing_subscriber::fmt()
+                .with_env_filter("blixard_rpc=warn")
+                .with_writer(|| {
+                    WARNINGS.fetch_add(1, Relaxed);
+                    std::io::stderr()
+                })
+                .init();
+            // The flood ends when the server and the client have each warned of a full cache. The
+            // library holds the server's answer back while others answer, and for each cached name.
+            for number in (0..100_000).take_while(|_| WARNINGS.load(Relaxed) < 2) {
                 // These names are no keys, but the library keeps them.
                 socket
                     .send_to(
@@ -188,6 +198,8 @@ fn a_flood_of_announcements_empties_the_cache_and_keeps_the_list() {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             }
+            assert_eq!(WARNINGS.load(Relaxed), 2);
+            // The server is new only to a cache that was emptied.
             soon(hearings.recv()).await.unwrap();
             answers(connect(key).local_network()).await;
             assert!(
