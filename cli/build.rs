@@ -3,6 +3,7 @@
 //!
 //! The commit is `BLIXARD_COMMIT` if that variable is set, else that of the crate or checkout, else `unknown`.
 //! Uncommitted changes are not marked: that would need a new run after every edit of any file.
+//! A debug build of a checkout has `debug` instead, so that a commit does not make cargo compile it again.
 
 use std::{env, fs, path::Path, process::Command};
 
@@ -25,6 +26,9 @@ fn commit_of_crate() -> Option<String> {
 fn commit_of_checkout() -> Option<String> {
     // The sources may have been unpacked inside of an unrelated repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
+    if env::var("PROFILE").is_ok_and(|it| it == "debug") {
+        return Some("debug".to_owned());
+    }
     watch("HEAD");
     // Repositories in the format reftable keep all references in this folder.
     if !watch("reftable")
