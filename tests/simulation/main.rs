@@ -20,28 +20,30 @@ mod scenario;
 mod service;
 mod silence;
 
-use std::{env, ops::Range, panic::catch_unwind, process::Command};
+use std::{
+    env,
+    ops::Range,
+    panic::catch_unwind,
+    process::Command,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use blixard_rpc::testing::simulate;
 
-#[test]
-fn generated_scenarios_keep_the_invariants() {
-    let (seeds, mut failed) = (seeds(), Vec::new());
-    for seed in seeds.clone() {
-        match catch_unwind(|| simulate(seed, scenario::run)) {
-            Ok((timeline, violations)) => {
-                if seeds.end - seeds.start == 1 || failed.is_empty() && !violations.is_empty() {
-                    println!("{timeline}");
-                }
-                failed.extend(violations.iter().map(|it| format!("seed {seed}: {it}")));
-            }
-            Err(_) => failed.push(format!("seed {seed}: panicked")),
-        }
-        if failed.len() as u64 > (seeds.end - seeds.start) / 100 {
-            break;
-        }
+/// Each test runs every sixteenth seed, so that the seeds use all cores.
+mod generated_scenarios_keep_the_invariants {
+    macro_rules! parts {
+        ($($name:ident)*) => {
+            const NAMES: &[&str] = &[$(stringify!($name)),*];
+            $(#[test]
+            fn $name() {
+                let part = NAMES.iter().position(|it| *it == stringify!($name));
+                super::check_seeds(part.unwrap(), NAMES.len());
+            })*
+        };
     }
-    assert!(failed.is_empty(), "{}", failed.join("\n"));
+
+    parts!(a b c d e f g h i j k l m n o p);
 }
 
 #[test]
@@ -59,6 +61,26 @@ fn a_seed_has_one_history_in_every_process() {
             here.lines().find(|it| !there.contains(it))
         );
     }
+}
+
+/// Runs one of `parts` equal parts of the seeds. All parts stop when more than 1 % of the seeds have failed.
+fn check_seeds(part: usize, parts: usize) {
+    static FAILURES: AtomicU64 = AtomicU64::new(0);
+    let (seeds, mut failed) = (seeds(), Vec::new());
+    let count = seeds.end - seeds.start;
+    for seed in seeds.skip(part).step_by(parts) {
+        if FAILURES.load(Ordering::Relaxed) > count / 100 {
+            break;
+        }
+        let (timeline, violations) = catch_unwind(|| simulate(seed, scenario::run))
+            .unwrap_or_else(|_| (String::new(), vec!["panicked".to_owned()]));
+        let earlier = FAILURES.fetch_add(violations.len() as u64, Ordering::Relaxed);
+        if count == 1 || earlier == 0 && !violations.is_empty() {
+            println!("{timeline}");
+        }
+        failed.extend(violations.iter().map(|it| format!("seed {seed}: {it}")));
+    }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
 fn seeds() -> Range<u64> {

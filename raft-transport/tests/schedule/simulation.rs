@@ -386,10 +386,25 @@ fn every_dropped_message_is_reported_and_all_queues_are_bounded() {
     if let Ok(seed) = std::env::var("BLIXARD_SEED") {
         return Sim::new(seed.parse().unwrap()).run();
     }
-    // Each of these events must occur at least once, or the test proves nothing.
-    let mut seen = [0_usize; 8];
     let seeds = std::env::var("SCHEDULE_SEEDS").map_or(SEEDS, |it| it.parse().unwrap());
-    for seed in 0..seeds {
+    let seen = std::thread::scope(|scope| {
+        let halves = [0..seeds / 2, seeds / 2..seeds].map(|it| scope.spawn(|| count_events(it)));
+        halves.map(|it| it.join().unwrap())
+    });
+    // Each of these events must occur at least once, or the test proves nothing.
+    assert!(
+        seen[0]
+            .iter()
+            .zip(seen[1])
+            .all(|(one, other)| one + other > 0),
+        "an event never occurred: {seen:?}"
+    );
+}
+
+/// Runs the seeds, and returns how often each kind of event has occurred.
+fn count_events(seeds: std::ops::Range<u64>) -> [usize; 8] {
+    let mut seen = [0; 8];
+    for seed in seeds {
         let mut sim = Sim::new(seed);
         let run = std::panic::AssertUnwindSafe(|| sim.run());
         if let Err(panic) = std::panic::catch_unwind(run) {
@@ -412,10 +427,7 @@ fn every_dropped_message_is_reported_and_all_queues_are_bounded() {
             }
         }
     }
-    assert!(
-        seen.iter().all(|count| *count > 0),
-        "an event never occurred: {seen:?}"
-    );
+    seen
 }
 
 /// Without faults, no message is lost, and none waits longer than the batching window.
