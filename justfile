@@ -7,6 +7,11 @@ _default:
 verify:
     bash .ci/run
 
+# Tests the framework, and then nodes, machines, networks and foreign programs.
+test:
+    cargo test-framework
+    tests/system/run
+
 # Checks single features, thread schedules, the programs of the releases and the instructions of the hot paths.
 thorough:
     bash .ci/thorough
@@ -33,7 +38,7 @@ released:
 long-rounds:
     bash .ci/check long-kills long-cancellations long-schedule long-proxies
 
-# Tests the last commit with the newest compatible dependencies, which new programs get.
+# Tests the current files with the newest compatible dependencies, which new programs get.
 newest:
     bash .ci/check newest
 
@@ -82,7 +87,7 @@ bench *ARGS:
 
 # Measures the Raft transport over gRPC, iroh and both. `just bench-raft --list` lists the parts, and `just bench-raft --only memory` runs one.
 bench-raft *ARGS:
-    cargo bench -p blixard-raft-transport --bench cluster -- {{ARGS}}
+    cargo run --release -p raft-bench -- {{ARGS}}
 
 # Compares images with plain iroh-blobs: share, get, two providers, a kill, eight nodes. `just bench-images --only killed`, `just bench-images --mib 256`.
 bench-images *ARGS:
@@ -94,7 +99,7 @@ bench-vm *ARGS:
 
 # Measures whole nodes: idle, during a backup and the replacement of a member, and after a kill. `just bench-node --only backup --mib 100`.
 bench-node *ARGS:
-    cargo bench -p blixard-tests --bench node -- {{ARGS}}
+    cargo bench -p blixard-system-tests --bench node -- {{ARGS}}
 
 # Runs ROUNDS rounds of a Raft cluster with random faults, and checks that no write is lost. The first run builds the released node.
 # `BLIXARD_SEED=.. just raft 1` repeats a round, and `RAFT_FAULTS=Damaged just raft` selects faults by the beginning of their names.

@@ -11,6 +11,8 @@ CHECK = """
 cd "$(dirname "$0")/../target"
 [ "$1" != --list ] || exec echo first second
 [ "$1" != --needs ] || { cat "needs_$2" 2>/dev/null; exit 0; }
+[ "$1" != --queue ] || { cat "queue_$2" 2>/dev/null || echo main; exit 0; }
+[ "$1" != --inputs ] || { cat "inputs_$2" 2>/dev/null || echo .; exit 0; }
 echo "$1" >>runs
 [ ! -e "$1" ] || source "./$1"
 """
@@ -23,9 +25,14 @@ def root(tmp_path):
     shutil.copy(Path(__file__).with_name("parts.py"), tmp_path / ".ci")
     (tmp_path / ".ci/check").write_text(CHECK)
     (tmp_path / ".gitignore").write_text("/target\n")
-    script = "git init -q && git add . && git -c user.name=test -c user.email= commit -qm test"
-    subprocess.check_call(script, shell=True, cwd=tmp_path)
+    subprocess.check_call(["git", "init", "-q"], cwd=tmp_path)
+    commit(tmp_path)
     return tmp_path
+
+
+def commit(root):
+    script = "git add . && git -c user.name=test -c user.email= commit -qm test"
+    subprocess.check_call(script, shell=True, cwd=root)
 
 
 def run(root, *arguments, **scripts):
@@ -60,6 +67,73 @@ def test_results_of_other_files_count_only_on_request(root, name):
     (root / name).write_text("/target\n/more\n")
     assert run(root, "--keep")[:2] == (0, [])
     assert run(root)[:2] == (0, ["first", "second"])
+
+
+@pytest.mark.parametrize(
+    ("name", "affected"),
+    [
+        ("a/code.rs", ["first"]),
+        ("b/code.rs", ["second"]),
+        ("a/page.md", []),
+        ("b/page.md", ["second"]),
+        ("b/other.md", []),
+        ("c/code.rs", []),
+    ],
+)
+def test_only_the_inputs_of_a_part_make_it_run_again(root, name, affected):
+    assert run(root, inputs_first="a", inputs_second="b b/page.md")[0] == 0
+    path = root / name
+    path.parent.mkdir()
+    for change in (
+        lambda: path.write_text("new"),
+        lambda: path.write_text("changed"),
+        lambda: path.chmod(0o755),
+    ):
+        change()
+        assert run(root)[:2] == (0, affected)
+        commit(root)
+        assert run(root)[:2] == (0, [])
+    path.unlink()
+    assert run(root)[:2] == (0, affected)
+
+
+def waiting_for(name):
+    return f"timeout 60 sh -c 'until [ -e {name} ]; do sleep 0.05; done'"
+
+
+def test_queues_run_beside_each_other(root):
+    first, second = f"touch a; {waiting_for('b')}", f"touch b; {waiting_for('a')}"
+    assert run(root, first=first, second=second, queue_second="other")[0] == 0
+
+
+def test_a_part_that_is_repeated_runs_before_the_part_that_needs_it(root):
+    run(root)
+    assert run(root, "--again", needs_first="second")[:2] == (0, ["second", "first"])
+
+
+def test_a_terminated_run_ends_its_parts(root):
+    assert run(root, first="echo $$ >pid; kill $PPID; sleep 600")[0] == 1
+    status = f"/proc/{(root / 'target/pid').read_text().strip()}/status"
+    script = f"while grep -q 'State:.[^Z]' {status}; do sleep 0.05; done"
+    subprocess.check_call(script, shell=True, timeout=60)
+
+
+def test_a_part_can_depend_on_the_commit(root):
+    run(root, inputs_first="a HEAD", inputs_second="a")
+    (root / "other").touch()
+    commit(root)
+    assert run(root)[:2] == (0, ["first"])
+
+
+def test_an_idle_queue_has_the_lowest_priority(root):
+    first, second = "chrt -p $$ | grep SCHED_IDLE", "chrt -p $$"
+    assert run(root, first=first, second=second, queue_first="idle-one")[0] == 0
+
+
+@pytest.mark.parametrize("order", [{"needs_first": "second"}, {"queue_first": "alone"}])
+def test_a_part_waits_for_another_queue_if_it_must(root, order):
+    scripts = {"first": "[ -e ended ]", "second": "sleep 0.5; touch ended"}
+    assert run(root, queue_second="other", **scripts, **order)[:2] == (0, ["second", "first"])
 
 
 @pytest.mark.parametrize(

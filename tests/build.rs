@@ -1,6 +1,8 @@
 //! Generates stock tonic code from the checked-in `.proto` files. Tests compare these files with the traits that print
 //! them. Protoc is not needed.
 
+use std::path::Path;
+
 use blixard_rpc_build::{
     Builder,
     prost_build::{Service, ServiceGenerator},
@@ -8,9 +10,6 @@ use blixard_rpc_build::{
 
 fn main() {
     let folders = ["grpc/interop", "calls/message", "../services/proto"];
-    for folder in folders {
-        println!("cargo:rerun-if-changed={folder}");
-    }
     let files = [
         "depot.proto",
         "library.proto",
@@ -18,6 +17,13 @@ fn main() {
         "grpc/health/v1/health.proto",
     ];
     let descriptors = protox::compile(files, folders).expect("the .proto files are valid");
+    // The folders also contain tests, whose edits must not run this script.
+    for file in &descriptors.file {
+        let paths = folders.map(|folder| Path::new(folder).join(file.name()));
+        if let Some(path) = paths.iter().find(|it| it.exists()) {
+            println!("cargo::rerun-if-changed={}", path.display());
+        }
+    }
     tonic_prost_build::configure()
         // These are the default types, except for the number: prost writes `u64`, which tonic would take for a type of
         // this module.

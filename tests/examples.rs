@@ -1,5 +1,5 @@
 //! Runs every example to its end, and checks the output that its page promises. The quickstart also runs as two
-//! processes.
+//! processes. `system/examples.rs` runs the examples that need Python or the hosts of a node.
 //!
 //! Cargo builds the examples together with the tests of their package: `cargo test -p blixard-examples`.
 
@@ -111,23 +111,6 @@ fn protocol() {
 
 #[cfg(feature = "grpc")]
 #[test]
-fn expose() {
-    let python =
-        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/ci-tools/python/bin/python");
-    let output = run(example("expose").env("PYTHON_WITH_GRPC", &python));
-    assert!(output.contains("tonic over iroh:  Serving"), "{output}");
-    if python.exists() || std::env::var_os("CI").is_some() {
-        assert!(
-            output.contains(r#"Python over iroh: ["k", "e", "y"]"#),
-            "{output}"
-        );
-    } else {
-        skipped("there is no grpcio; `bash .ci/tools` installs it");
-    }
-}
-
-#[cfg(feature = "grpc")]
-#[test]
 fn migration() {
     check(
         "migration",
@@ -138,47 +121,6 @@ fn migration() {
             "and 0 failed",
         ],
     );
-}
-
-#[cfg(feature = "image")]
-#[test]
-fn image_share() {
-    check(
-        "image_share",
-        &[
-            "two nodes share an image of 192 MiB",
-            "node two has it, and says it is ",
-            "node one is killed",
-            "it is here, every byte verified: 201326592 bytes",
-            "changed = false",
-        ],
-    );
-}
-
-/// Without QEMU, the example asks for its installation and exits successfully.
-#[cfg(feature = "vm")]
-#[test]
-fn vm() {
-    let output = run(&mut example("vm"));
-    let expected: &[&str] = if output.contains("install QEMU") {
-        assert!(std::env::var_os("CI").is_none(), "{output}");
-        skipped("there is no qemu-system-x86_64; `CI=1 bash .ci/tools` installs it");
-        &["there is no qemu-system-x86_64"]
-    } else {
-        &[
-            "READY",
-            "the guest answers: PONG",
-            "Running -> Paused",
-            "Stopping -> Stopped",
-            "demo is gone",
-        ]
-    };
-    for line in expected {
-        assert!(
-            output.contains(line),
-            "vm did not print {line:?}, but:\n{output}"
-        );
-    }
 }
 
 #[test]
@@ -225,13 +167,6 @@ fn check(name: &str, expected: &[&str]) {
             "{name} did not print {line:?}, but:\n{output}"
         );
     }
-}
-
-/// Reports a skipped check. The test harness hides the output of `eprintln!` in tests that pass.
-#[cfg(any(feature = "grpc", feature = "vm"))]
-fn skipped(why: &str) {
-    use std::io::Write as _;
-    let _ = writeln!(std::io::stderr(), "skipped: {why}");
 }
 
 /// Runs a command that must succeed, and returns its standard output.

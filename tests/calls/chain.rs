@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
     CallOptions, Channel, Code, Context, Dispatch, Layer, Result, Router, Status, Streaming,
     iroh_service,
@@ -19,7 +20,6 @@ use blixard_rpc::{
     observe::{Metrics, TraceContext},
     transport::iroh::{Endpoint, IrohConnector, ServerHandle},
 };
-use blixard_tests::net::{dial, endpoint, serve, soon};
 use tokio::{sync::Notify, time::Instant};
 
 #[iroh_service(package = "chain.v1")]

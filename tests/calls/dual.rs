@@ -14,6 +14,12 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{
+    ledger::{self, Book, Ledger, LedgerClient},
+    net::{endpoint, endpoint_at, endpoint_of, endpoint_v6, soon},
+    tcp::TcpRelay,
+    udp::UdpRelay,
+};
 use blixard_rpc::{
     Channel, Code, Context, Layer, Memory, Pool, PoolConfig, PooledChannel, Status,
     backoff::Backoff,
@@ -32,12 +38,6 @@ use blixard_rpc::{
 use blixard_services::health::{
     Health, HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
     HealthServer, ServingStatus,
-};
-use blixard_tests::{
-    ledger::{self, Book, Ledger, LedgerClient},
-    net::{endpoint, endpoint_at, endpoint_of, endpoint_v6, soon},
-    tcp::TcpRelay,
-    udp::UdpRelay,
 };
 use tokio::{task::JoinSet, time::Instant};
 

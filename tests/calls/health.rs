@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 
+use blixard_harness::net::{dial, serve, soon};
 use blixard_rpc::{
     Channel, Code, Memory, Message, Router, Streaming, codec::Codec, method::file_descriptor_set,
     transport::iroh::ServerHandle,
@@ -13,7 +14,6 @@ use blixard_services::health::{
     HealthListResponse, HealthService, MAX_LISTED, Reporter,
     ServingStatus::{self, NotServing, ServiceUnknown, Serving},
 };
-use blixard_tests::net::{dial, serve, soon};
 use bytes::{Bytes, BytesMut};
 use protox::{
     Compiler,

@@ -11,6 +11,11 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{
+    ledger::{self, Book, Ledger, LedgerClient, LedgerService},
+    net::{endpoint, soon},
+    talk::{Talk, TalkClient, TalkServer, Talker},
+};
 use blixard_rpc::{
     Channel, Code, Context, Pool, PooledChannel, Router,
     runner::{
@@ -21,11 +26,6 @@ use blixard_rpc::{
         grpc::{GrpcConnector, GrpcServer},
         iroh::{IrohConnector, IrohServer},
     },
-};
-use blixard_tests::{
-    ledger::{self, Book, Ledger, LedgerClient, LedgerService},
-    net::{endpoint, soon},
-    talk::{Talk, TalkClient, TalkServer, Talker},
 };
 use tokio::{net::TcpListener, task::JoinSet};
 

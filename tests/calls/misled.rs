@@ -8,15 +8,15 @@ use std::sync::{
     atomic::{AtomicU32, AtomicUsize, Ordering},
 };
 
+use blixard_harness::{
+    ledger::{self, Book, Ledger, LedgerClient},
+    net::soon,
+};
 use blixard_rpc::{
     Code, Context, Dispatch, Memory, Metadata, Result, Router, Status,
     call::{Codec, Request, Response},
     method::ServiceDescriptor,
     runner::{Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Prefer, Transport},
-};
-use blixard_tests::{
-    ledger::{self, Book, Ledger, LedgerClient},
-    net::soon,
 };
 use futures_util::future::join_all;
 

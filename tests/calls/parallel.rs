@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::net::soon;
 use blixard_rpc::{Result, Status, Streaming, connect, iroh_service, serve};
-use blixard_tests::net::soon;
 use bytes::Bytes;
 use tokio::time::sleep;
 

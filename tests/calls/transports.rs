@@ -6,6 +6,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use blixard_harness::{
+    net::{dial_from, endpoint, serve},
+    secrets::Secrets,
+};
 use blixard_rpc::{
     Channel, Memory, Pool, Relay, Router,
     call::{Certificate, Peer},
@@ -24,10 +28,6 @@ use blixard_rpc::{
         },
         iroh::{IrohConnector, STREAM_WINDOW_BYTES},
     },
-};
-use blixard_tests::{
-    net::{dial_from, endpoint, serve},
-    secrets::Secrets,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;

@@ -13,7 +13,7 @@ async fn the_commands_print_what_the_chapter_shows() {
         find("GRPCURL", "grpcurl/bin/grpcurl"),
         find("NODE_PACKAGES", "node"),
     ];
-    // `cargo test --workspace` builds the example.
+    // `tests/system/run` builds the example.
     let quickstart = find(
         "QUICKSTART",
         programs().join("examples/quickstart").to_str().unwrap(),

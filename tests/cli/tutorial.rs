@@ -28,7 +28,7 @@ fn the_page_shows_the_whole_example() {
 async fn the_commands_print_what_the_page_shows() {
     let program = programs().join("examples/tutorial");
     if !program.exists() {
-        return skip("the example `tutorial` is missing; `cargo test --workspace` builds it");
+        return skip("the example `tutorial` is missing; `tests/system/run` builds it");
     }
     let user = User::new();
     symlink(program, user.path("fleet")).unwrap();

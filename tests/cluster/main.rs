@@ -1,4 +1,4 @@
-//! Clusters of processes: the Raft transport with its stores, and whole nodes.
+//! Clusters of processes: members of Raft under faults, and whole nodes.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use blixard_tests::tools::find;
+use blixard_harness::tools::find;
 
 use super::program::Server;
 

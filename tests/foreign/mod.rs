@@ -2,12 +2,14 @@
 //!
 //! `bash .ci/tools` installs what they need. `CHECKS` lists the checks of each client, so that no client skips one.
 
-#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
-
+mod buf;
 mod buf_curl;
+#[path = "../calls/message/schema/named.rs"]
+mod named;
 mod node;
 mod node_certificates;
 mod program;
+mod protoc;
 mod python;
 mod server_checks;
 mod service;

@@ -2,6 +2,10 @@
 
 use std::{fs, process::Command};
 
+use blixard_harness::{
+    folder::Folder,
+    tools::{find, root},
+};
 use blixard_node::{
     authority::{Authority, CLIENT_VALIDITY},
     init,
@@ -9,7 +13,6 @@ use blixard_node::{
 };
 use blixard_raft_cluster::layout::Layout;
 use blixard_services::auth::Peers;
-use blixard_tests::{folder::Folder, tools::find};
 use rcgen::{KeyPair, PublicKeyData as _};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,10 +44,7 @@ async fn a_python_client_calls_a_node() {
     let run = || {
         let mut client = Command::new(&python);
         client
-            .arg(concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/foreign/python/node_health.py"
-            ))
+            .arg(root().join("tests/foreign/python/node_health.py"))
             .args([address.to_string().as_ref(), folder.path().as_os_str()])
             .env("PYTHONDONTWRITEBYTECODE", "1");
         let output = tokio::task::spawn_blocking(move || client.output());

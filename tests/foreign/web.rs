@@ -16,8 +16,8 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
+use blixard_harness::tools::{find, root};
 use blixard_rpc::transport::grpc::Origins;
-use blixard_tests::tools::find;
 use tokio::{net::TcpListener, sync::oneshot, time::timeout};
 
 use super::program::{Program, Schema, Server};
@@ -78,7 +78,7 @@ fn pages(packages: PathBuf, set: PathBuf, report: oneshot::Sender<String>) -> Ro
     };
     let file = move |request: Request| {
         let path = request.uri().path();
-        let web = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/foreign/web"));
+        let web = root().join("tests/foreign/web");
         let file = match path {
             "/" => web.join("page.html"),
             "/set.bin" => set.clone(),

@@ -10,6 +10,5 @@ mod imported;
 mod interop;
 mod overload;
 mod protocol;
-mod proxies;
 mod roles;
 mod support;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     CallOptions, Code, Priority, Result, Router, Streaming, iroh_service,
     link::LivenessConfig,
@@ -12,7 +13,6 @@ use blixard_rpc::{
         ALPN, Endpoint, IrohConnection, IrohConnector, IrohServer, SecretKey, presets,
     },
 };
-use blixard_tests::net::soon;
 use bytes::Bytes;
 use iroh::{
     endpoint::Connection,

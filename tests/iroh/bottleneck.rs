@@ -5,6 +5,10 @@
 
 use std::time::Duration;
 
+use blixard_harness::{
+    net::{endpoint, endpoint_v6, endpoint_with, soon},
+    udp::UdpRelay,
+};
 use blixard_rpc::{
     Result, Router, Streaming, iroh_service,
     link::MAX_LANES,
@@ -12,10 +16,6 @@ use blixard_rpc::{
         EndpointAddr, IrohConnection, IrohConnector, IrohServer, LivenessConfig, SEND_WINDOW_BYTES,
         ServerHandle,
     },
-};
-use blixard_tests::{
-    net::{endpoint, endpoint_v6, endpoint_with, soon},
-    udp::UdpRelay,
 };
 use bytes::Bytes;
 use iroh::{TransportAddr, endpoint::QuicTransportConfig};
@@ -67,7 +67,7 @@ impl Bed {
     /// bottleneck.
     async fn new(bytes_per_second: u64, liveness: LivenessConfig) -> Option<Self> {
         let Some(server) = endpoint_v6().await else {
-            blixard_tests::tools::skip("this machine has no IPv6 on loopback");
+            blixard_harness::tools::skip("this machine has no IPv6 on loopback");
             return None;
         };
         let router = Router::new().add(NodeServer::new(MyNode));

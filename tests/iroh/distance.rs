@@ -1,10 +1,10 @@
 //! Near and far connections between the same two endpoints.
 
+use blixard_harness::net::{endpoint, soon};
 use blixard_rpc::{
     NetworkConfig, Router, serve,
     transport::iroh::{ALPN, FAR_ALPN, IrohConnector},
 };
-use blixard_tests::net::{endpoint, soon};
 use iroh::endpoint::ConnectOptions;
 
 #[tokio::test]

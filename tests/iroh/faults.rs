@@ -13,16 +13,16 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{
+    net::{dial, endpoint, serve, soon},
+    talk::{Talk, TalkClient},
+};
 use blixard_rpc::{
     Code, Result, Router, iroh_service,
     link::CloseCode,
     transport::iroh::{
         AcceptConfig, IrohConnection, IrohConnector, IrohPeer, IrohServer, SecretKey, ServerHandle,
     },
-};
-use blixard_tests::{
-    net::{dial, endpoint, serve, soon},
-    talk::{Talk, TalkClient},
 };
 use bytes::Bytes;
 use tokio::{

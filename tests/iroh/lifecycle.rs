@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
     CallOptions, Code, Dispatch, Layer, Result, Router, Status, Streaming, block_on,
     call::{Request, Response},
@@ -21,7 +22,6 @@ use blixard_rpc::{
     method::{MethodDescriptor, Priority, ServiceDescriptor},
     transport::iroh::{AcceptConfig, IrohConnection, IrohServer, ServerHandle},
 };
-use blixard_tests::net::{dial, endpoint, serve, soon};
 use bytes::Bytes;
 use futures_util::poll;
 use tokio::{sync::watch, task::JoinSet};

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::net::{endpoint, serve, soon};
 use blixard_rpc::{
     Channel, Code, Dispatch, Layer, Pool, PooledChannel, Result, Router,
     codec::Codec,
@@ -16,7 +17,6 @@ use blixard_rpc::{
         presets, transport_config,
     },
 };
-use blixard_tests::net::{endpoint, serve, soon};
 
 mod old {
     use super::*;

@@ -10,13 +10,13 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{
+    net::{endpoint, soon},
+    talk::{Talk, TalkClient, Talker},
+};
 use blixard_rpc::{
     Channel, Code, Context, Pool, Streaming,
     transport::iroh::{IrohConnector, IrohPeer, IrohServer, SecretKey},
-};
-use blixard_tests::{
-    net::{endpoint, soon},
-    talk::{Talk, TalkClient, Talker},
 };
 use bytes::Bytes;
 use tokio::time::Instant;

@@ -170,11 +170,11 @@ async fn a_thousand_calls_at_once() {
 /// settings must not cause a frame that is written without regard to this size.
 #[tokio::test]
 async fn a_peer_that_is_lost_directly_after_the_handshake_causes_no_panic() {
-    use blixard_tests::{net, udp::UdpRelay};
+    use blixard_harness::{net, udp::UdpRelay};
 
     let lose = async |cancelled: u32| {
         let Some(server) = net::endpoint_v6().await else {
-            return blixard_tests::tools::skip("this machine has no IPv6 on loopback");
+            return blixard_harness::tools::skip("this machine has no IPv6 on loopback");
         };
         let relay = UdpRelay::before(server.bound_sockets()[0]).await.unwrap();
         relay.delay(Duration::from_millis(20));

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::net::{endpoint, endpoint_of, soon};
 use blixard_rpc::{
     Code, Dispatch, Result, Router, Streaming,
     call::{Body, BodyStream, Request},
@@ -19,7 +20,6 @@ use blixard_rpc::{
     },
 };
 use blixard_services::auth::{Access, Peers, Policy, Role};
-use blixard_tests::net::{endpoint, endpoint_of, soon};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::task::JoinSet;

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::net::{dial, endpoint, endpoint_of, serve, soon};
 use blixard_rpc::{
     Channel, Code, Connect, Dispatch, Pool, Result, Router, Status, Streaming,
     call::{Request, Response},
@@ -22,7 +23,6 @@ use blixard_rpc::{
     pool::PoolConfig,
     transport::iroh::{IrohConnection, IrohConnector, IrohPeer, IrohServer, SecretKey},
 };
-use blixard_tests::net::{dial, endpoint, endpoint_of, serve, soon};
 
 mod v1 {
     use blixard_rpc::{Result, Streaming, iroh_service, message};

@@ -20,6 +20,8 @@ from copies import HERE, RELEASES, ROOT, path_of, unpack
 
 OUTPUT = ROOT / "target" / "released"
 WORKSPACE = OUTPUT / "workspace"
+# The releases that are built and tested.
+SELECTED = os.environ.get("BLIXARD_RELEASES", "").split() or RELEASES
 WITHOUT_OFFERS = ["aaa05ce", "70ceeb4"]
 
 Table = dict[str, Any]
@@ -127,7 +129,7 @@ def main() -> None:
     for name in {Path(it).parts[0] for it in members}:
         (WORKSPACE / name).unlink(missing_ok=True)
         (WORKSPACE / name).symlink_to(ROOT / name)
-    releases = [Release(it) for it in RELEASES]
+    releases = [Release(it) for it in SELECTED]
     for release in releases:
         release.add_peer()
         release.add_programs()
@@ -138,7 +140,7 @@ def main() -> None:
 
     programs = [f"--bin={name}" for release in releases for name in release.links]
     # An example enables the features of the dev-dependencies, as the tests do.
-    programs += ["--bin=released-peer", "--example=quickstart"]
+    programs += ["--bin=released-peer", "--example=node"]
     folders = {"CARGO_BUILD_BUILD_DIR": str(ROOT / "target"), "CARGO_TARGET_DIR": str(OUTPUT)}
     command = ["cargo", "build", "--workspace", "--keep-going", *programs]
     subprocess.check_call(command, cwd=WORKSPACE, env=os.environ | folders)

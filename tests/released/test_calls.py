@@ -5,10 +5,10 @@ import subprocess
 import sys
 
 import pytest
-from build import OUTPUT, WITHOUT_OFFERS, WORKSPACE
-from copies import HERE, RELEASES, ROOT
+from build import OUTPUT, SELECTED, WITHOUT_OFFERS, WORKSPACE
+from copies import HERE, ROOT
 
-PAIRS = [pair for it in RELEASES for pair in [(it, "current"), ("current", it)]]
+PAIRS = [pair for it in SELECTED for pair in [(it, "current"), ("current", it)]]
 WITHOUT_PYTHON = ["aaa05ce", "70ceeb4"]
 
 

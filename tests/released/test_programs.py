@@ -3,10 +3,9 @@
 import subprocess
 
 import pytest
-from build import OUTPUT, WORKSPACE
-from copies import RELEASES
+from build import OUTPUT, SELECTED, WORKSPACE
 
-pytestmark = pytest.mark.parametrize("release", RELEASES)
+pytestmark = pytest.mark.parametrize("release", SELECTED)
 
 
 def test_examples_print_what_their_release_expects(release, tmp_path):

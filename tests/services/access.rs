@@ -5,6 +5,12 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf, sync::Arc, time::Duration};
 
+use blixard_harness::{
+    folder::Folder,
+    net::{endpoint, endpoint_of, soon},
+    secrets::{Authority, Signed},
+    tools::root,
+};
 use blixard_rpc::{
     Channel, Code, Context, Dispatch, Result, Router, Status, Streaming,
     call::{Body, Request},
@@ -25,13 +31,7 @@ use blixard_services::{
         VmHost, VmState, Vms, VmsClient, VmsService,
     },
 };
-use blixard_tests::{
-    folder::Folder,
-    nano::nano,
-    net::{endpoint, endpoint_of, soon},
-    secrets::{Authority, Signed},
-    tools::root,
-};
+use blixard_system_tests::nano;
 use tokio::sync::Semaphore;
 
 /// A user-defined service. The policy names only some of its methods.

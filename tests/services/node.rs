@@ -14,6 +14,11 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use blixard_harness::{
+    folder::Folder,
+    net::{dial, serve, soon},
+    tools::installed,
+};
 use blixard_rpc::{
     Channel, Memory, Router, Streaming,
     transport::grpc::{GrpcConnector, GrpcServer},
@@ -24,11 +29,6 @@ use blixard_services::{
         Components, Condition, NodeHealth, NodeHealthClient, ServingState, Storage, Watched, Weight,
     },
     vm::{Qemu, QemuConfig, backend::Hypervisor},
-};
-use blixard_tests::{
-    folder::Folder,
-    net::{dial, serve, soon},
-    tools::installed,
 };
 use bytes::Bytes;
 use rustix::process::{Resource, Rlimit, setrlimit};

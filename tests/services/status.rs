@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::{folder::Folder, net::endpoint};
 use blixard_raft_cluster::kv::{Command, Kv};
 use blixard_raft_transport::{
     Member, Network, Transport, TransportConfig,
@@ -25,7 +26,6 @@ use blixard_services::status::{
     ClusterMember, ClusterResponse, ClusterSource, Connections, MemberRole, NodeStatus,
     NodeStatusClient, PathKind, RaftResponse, RaftRole, Reachability, StatusReports, WatchResponse,
 };
-use blixard_tests::{folder::Folder, net::endpoint};
 use futures_util::stream;
 use openraft::{BasicNode, Config, Raft};
 use tokio::sync::watch;

@@ -40,9 +40,10 @@ fn free_port(addresses: &[&str]) -> u16 {
                 && TcpListener::bind((*address, port + 1)).is_ok()
         })
     };
-    let mut ports = (20_000..32_000)
+    // The tests of proxies use the ports below these, and Linux those above for outgoing connections.
+    let mut ports = (30_000..32_000)
         .step_by(2)
-        .skip(process::id() as usize % 4000);
+        .skip(process::id() as usize % 500);
     ports.find(|port| is_free(*port)).unwrap()
 }
 

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::tools::root;
 use blixard_node::{
     admin::transport,
     kv::{Kv as _, KvClient},
@@ -17,7 +18,7 @@ use blixard_node::{
 use blixard_raft_cluster::show::{applied, elected};
 use blixard_rpc::{Context, runner::Transport};
 use blixard_services::vm::{Change, VmState, Vms as _, VmsClient};
-use blixard_tests::{nano::nano, tools::root};
+use blixard_system_tests::nano;
 use tokio::{
     process::Command,
     task::JoinSet,

@@ -8,6 +8,7 @@ mod waiting;
 
 use std::{future::pending, time::Duration};
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Code, Context, Memory, Peer, Result, Router, Streaming, connect, iroh_service,
     peers::{ChannelState, Events, PeerEvent, Session},
@@ -15,7 +16,6 @@ use blixard_rpc::{
     setup::{Serve, Serving},
     transport::iroh::SecretKey,
 };
-use blixard_tests::net::soon;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::sleep;

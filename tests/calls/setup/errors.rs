@@ -2,12 +2,12 @@
 
 use std::{fs, net::UdpSocket};
 
+use blixard_harness::{folder::Folder, net::endpoint};
 use blixard_rpc::{
     Reach, connect,
     setup::load_or_create_key,
     transport::iroh::{EndpointAddr, IrohPeer, SecretKey},
 };
-use blixard_tests::{folder::Folder, net::endpoint};
 
 use super::on_loopback;
 

@@ -2,8 +2,8 @@
 
 use std::{env, process::Stdio, time::Duration};
 
+use blixard_harness::{folder::Folder, net::soon};
 use blixard_rpc::{ConnectClient, connect, serve};
-use blixard_tests::{folder::Folder, net::soon};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},

@@ -2,6 +2,7 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use blixard_harness::{folder::Folder, net::soon, secrets::Secrets};
 use blixard_rpc::{
     ConnectClient, Context, Reach, connect, serve,
     setup::load_or_create_key,
@@ -10,7 +11,6 @@ use blixard_rpc::{
         iroh::{IrohPeer, SecretKey},
     },
 };
-use blixard_tests::{folder::Folder, net::soon, secrets::Secrets};
 use iroh_relay::server::{RelayConfig, Server, ServerConfig};
 
 use super::{Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback};

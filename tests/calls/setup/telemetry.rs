@@ -5,11 +5,11 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Context, Layer as _, Result, Router, Status, connect, iroh_service, middleware::Trace,
     serve,
 };
-use blixard_tests::net::soon;
 use tracing::{Instrument as _, Level, info_span};
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt as _};
 

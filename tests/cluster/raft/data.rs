@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_tests::seed::Seed;
+use blixard_harness::seed::Seed;
 
 /// Files and folders of the Raft engine. The folder of a node also contains its keys.
 const NAMES: [&str; 3] = ["log.redb", "state.redb", SNAPSHOTS];

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use blixard_harness::seed::Seed;
 use blixard_raft_cluster::{api::Node as _, show::elected};
 use blixard_rpc::{
     CallOptions, Channel, Pool,
     transport::iroh::{IrohConnector, SecretKey, bind, presets},
 };
 use blixard_services::node::{NodeHealth as _, NodeHealthClient};
-use blixard_tests::seed::Seed;
 use tokio::time::timeout;
 
 use crate::raft::{

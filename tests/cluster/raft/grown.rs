@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{folder::Folder, seed::Seed};
 use blixard_node::{
     init::init,
     join::join,
@@ -26,7 +27,6 @@ use blixard_services::{
     cluster::{ClusterAdmin as _, NewToken, PeerRole},
     node::{NodeHealth as _, NodeHealthClient},
 };
-use blixard_tests::{folder::Folder, seed::Seed};
 use tokio::time::{sleep, timeout};
 
 use crate::raft::{

@@ -6,8 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::seed::Seed;
 use blixard_raft_cluster::client::{Client, Outcome};
-use blixard_tests::seed::Seed;
 use tokio::{sync::watch, task::JoinSet};
 
 use crate::raft::linearizable::{NEVER, Op, Operation, check};

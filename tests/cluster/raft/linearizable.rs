@@ -93,7 +93,7 @@ pub(crate) fn check(history: &[Operation]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use blixard_tests::seed::Seed;
+    use blixard_harness::seed::Seed;
 
     use super::*;
 

@@ -17,12 +17,9 @@ mod fault;
 mod folders;
 mod grown;
 mod history;
-mod killed_store;
 mod linearizable;
 mod space;
 mod stored;
-mod tikv;
-mod transport;
 
 use std::{
     env, io,
@@ -31,6 +28,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::{folder::Folder, seed::Seed};
 use blixard_node::status::Admin;
 use blixard_raft_cluster::{
     api::{Node, NodeStatus},
@@ -40,7 +38,6 @@ use blixard_raft_cluster::{
     process::Processes,
     show::{applied, check, elected},
 };
-use blixard_tests::{folder::Folder, seed::Seed};
 use fault::{Disk, Fault};
 use history::History;
 use space::{SBIN, Space};

@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use blixard_tests::tools::skip;
+use blixard_harness::tools::skip;
 
 /// Runs the test with this name again in separate namespaces. Returns `true` in that second run. Otherwise returns
 /// `false`: the second run has passed, or it was skipped, which the function prints.

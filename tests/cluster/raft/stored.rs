@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc};
 
+use blixard_harness::{folder::Folder, net::endpoint, tools::root};
 use blixard_node::{
     control::{Control as _, ControlClient},
     init::init,
@@ -20,7 +21,6 @@ use blixard_services::{
     data_folder::DataFolder,
     vm::{self, Vms as _, VmsClient},
 };
-use blixard_tests::{folder::Folder, net::endpoint};
 use openraft::{
     Config, EntryPayload, Raft,
     storage::{RaftLogReader, RaftLogStorage, RaftStateMachine},
@@ -45,7 +45,7 @@ fn unpack(from: &Path, to: &Path) {
 /// The folder of node 1 of three nodes, which wrote 50 keys, built a snapshot after 40 of them, and then purged the log.
 #[tokio::test]
 async fn the_data_folder_of_format_1_opens_completely() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/format-1/raft");
+    let stored = root().join("tests/stored/format-1/raft");
     let folder = std::env::temp_dir().join(format!("blixard-stored-{}", std::process::id()));
     unpack(&stored, &folder);
     let options = StoreOptions::default().member("demo", 1);
@@ -89,7 +89,7 @@ async fn the_data_folder_of_format_1_opens_completely() {
 
 #[tokio::test]
 async fn a_member_continues_alone_after_a_majority_was_lost() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/format-1/raft");
+    let stored = root().join("tests/stored/format-1/raft");
     let folder = std::env::temp_dir().join(format!("blixard-recovered-{}", std::process::id()));
     unpack(&stored, &folder);
     let files = ["log.redb", "state.redb"].map(|name| folder.join(name));
@@ -136,7 +136,7 @@ async fn a_member_continues_alone_after_a_majority_was_lost() {
 /// Formats that were introduced after 0.1.0: an identity, and a backup with one key and one machine that has NAT.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_identity_and_the_backup_of_format_1_open_completely() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/format-1/node");
+    let stored = root().join("tests/stored/format-1/node");
     let folder = Folder::new("stored-node");
     let (old, new) = (folder.path().join("old"), folder.path().join("new"));
     unpack(&stored, &old);
@@ -172,7 +172,7 @@ async fn the_identity_and_the_backup_of_format_1_open_completely() {
 /// one service that was moved to iroh.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_folder_of_the_third_release_opens_completely() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/format-1/cluster");
+    let stored = root().join("tests/stored/format-1/cluster");
     let folder = Folder::new("stored-cluster");
     init(folder.path(), 1).unwrap();
     let (file, data) = (
@@ -205,4 +205,64 @@ async fn the_data_folder_of_the_third_release_opens_completely() {
     assert_eq!(machines, [(1, "web")]);
     node.shut_down().await;
     assert_eq!(revoked_keys(), revoked);
+}
+
+/// The key and the data of a cluster of one node in maintenance, with its recorded folder and a machine.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_folder_of_the_fourth_release_opens_completely() {
+    let folder = Folder::new("stored-maintenance");
+    let (file, own) = (folder.path().join("node-1.toml"), folder.path().join("1"));
+    let key = || {
+        let secret = fs::read_to_string(own.join("secret")).unwrap();
+        secret.parse::<iroh::SecretKey>().unwrap().public()
+    };
+    init(folder.path(), 1).unwrap();
+    let new_key = key().to_string();
+    unpack(&root().join("tests/stored/format-1/maintenance"), &own);
+    // Maintenance belongs to the key of a node.
+    for path in ["node-1.toml", "peers.toml", "members"].map(|it| folder.path().join(it)) {
+        let text = fs::read_to_string(&path).unwrap();
+        fs::write(path, text.replace(&new_key, &key().to_string())).unwrap();
+    }
+    let admin = Admin::of(folder.path()).await.unwrap();
+    let (channel, cx) = (|| admin.channels[&1].clone(), Context::background());
+
+    // The note beside the key reveals that an empty folder is not the recorded one.
+    fs::rename(own.join("data"), own.join("unmounted")).unwrap();
+    let node = Node::start(&file).await.unwrap();
+    let refusal = VmsClient::new(channel()).get_hardware("web".into()).await;
+    let refusal = refusal.unwrap_err().to_string();
+    assert!(refusal.contains("has lost its data"), "{refusal}");
+    node.shut_down().await;
+    fs::remove_dir_all(own.join("data")).unwrap();
+    fs::rename(own.join("unmounted"), own.join("data")).unwrap();
+
+    blixard_node::admin::recover::run(&file, true)
+        .await
+        .unwrap();
+    let node = Node::start(&file).await.unwrap();
+    let admin = Admin::of(folder.path()).await.unwrap();
+    let channel = || admin.channels[&1].clone();
+    let colour = KvClient::new(channel()).get(&cx, "colour".into()).await;
+    assert_eq!(colour.unwrap().unwrap(), "blue");
+    assert_eq!(ControlClient::new(channel()).drained().await.unwrap(), [1]);
+    let machines = admin.machines(None).await.unwrap();
+    let machines: Vec<_> = machines.iter().map(|it| (it.node, &*it.vm.name)).collect();
+    assert_eq!(machines, [(1, "web")]);
+    node.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_the_fourth_release_recognises_its_disk() {
+    let folder = Folder::new("stored-fingerprints");
+    let (old, new) = (folder.path().join("old"), folder.path().join("new"));
+    unpack(&root().join("tests/stored/format-1/maintenance"), &old);
+    init(&new, 1).unwrap();
+    fs::create_dir_all(new.join("images")).unwrap();
+    let (archive, file) = (old.join("backup.tar"), new.join("node-1.toml"));
+    for (line, is_own) in [("junk\n", false), ("disk\n", true)] {
+        fs::write(new.join("images/web.raw"), &line.repeat(20_000)[..65_536]).unwrap();
+        let result = restore::run(&archive, &file, false).await;
+        assert_eq!(result.is_ok(), is_own, "{result:?}");
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::{process::Stdio, time::Duration};
 
+use blixard_harness::folder::Folder;
 use blixard_node::{
     init,
     status::{self, Admin},
@@ -11,7 +12,6 @@ use blixard_raft_cluster::{
     process::READY,
 };
 use blixard_rpc::{CallOptions, Code};
-use blixard_tests::folder::Folder;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},

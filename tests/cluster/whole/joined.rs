@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
+use blixard_harness::folder::Folder;
 use blixard_node::{files, join::join, status::Admin};
 use blixard_raft_cluster::{layout::Layout, load::Load, process::Processes, show::check};
 use blixard_rpc::{
@@ -13,7 +14,6 @@ use blixard_services::{
     cluster::{ClusterAdmin, ClusterAdminClient, Member, MemberStatus, NewToken, PeerRole},
     node::{NodeHealth, NodeHealthClient},
 };
-use blixard_tests::folder::Folder;
 
 use super::{Cluster, patiently};
 

@@ -18,6 +18,7 @@ mod upgraded;
 
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
+use blixard_harness::{folder::Folder, tools::root};
 use blixard_node::{
     init,
     status::{self, Admin},
@@ -25,7 +26,6 @@ use blixard_node::{
 use blixard_raft_cluster::{
     api::NodeClient, client::Client, layout::Layout, process::Processes, show::elected,
 };
-use blixard_tests::{folder::Folder, tools::root};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

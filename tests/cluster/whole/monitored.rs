@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
-use blixard_tests::tools::root;
+use blixard_harness::tools::root;
 
 use super::{Cluster, patiently};
 

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::tools::installed;
 use blixard_raft_cluster::{load::Load, show::check};
 use blixard_rpc::{CallOptions, Channel, Code};
 use blixard_services::{
@@ -17,7 +18,7 @@ use blixard_services::{
     status::{NodeStatus, NodeStatusClient},
     vm::{Change, Disk, DiskFormat, MigrationMode, VmSpec, VmState, Vms, VmsClient},
 };
-use blixard_tests::{nano::nano, tools::installed};
+use blixard_system_tests::nano;
 use tokio::task::JoinSet;
 
 use super::{Cluster, patiently};

@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 
+use blixard_harness::{folder::Folder, net::endpoint};
 use blixard_rpc::Code;
 use blixard_services::{
     image::{
@@ -9,7 +10,7 @@ use blixard_services::{
     },
     vm::{Change, HealthCheck, Probe, Vms, VmsClient},
 };
-use blixard_tests::{folder::Folder, nano::nano, net::endpoint};
+use blixard_system_tests::nano;
 use iroh::protocol::Router;
 
 use super::{Cluster, patiently};

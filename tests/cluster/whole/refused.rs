@@ -2,6 +2,7 @@
 
 use std::{os::unix::fs::PermissionsExt as _, path::Path};
 
+use blixard_harness::folder::Folder;
 use blixard_node::config::NodeConfig;
 use blixard_raft_cluster::layout::Layout;
 use blixard_rpc::{
@@ -9,7 +10,6 @@ use blixard_rpc::{
     transport::iroh::{IrohConnector, SecretKey, bind, presets},
 };
 use blixard_services::node::{NodeHealth, NodeHealthClient};
-use blixard_tests::folder::Folder;
 
 use super::{Cluster, patiently};
 

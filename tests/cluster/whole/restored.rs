@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
+use blixard_harness::{folder::Folder, tools::installed};
 use blixard_node::{
     backup::{self, Nodes},
     restore,
@@ -20,7 +21,7 @@ use blixard_services::{
     image::{ImageFormat, Images as _, ImagesClient},
     vm::{Change, Disk, DiskFormat, VmSpec, VmState, Vms as _, VmsClient},
 };
-use blixard_tests::{folder::Folder, nano::nano, tools::installed};
+use blixard_system_tests::nano;
 
 use super::{
     Cluster,

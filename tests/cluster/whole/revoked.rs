@@ -2,6 +2,7 @@
 
 use std::{fs, time::Duration};
 
+use blixard_harness::folder::Folder;
 use blixard_node::join::join;
 use blixard_raft_cluster::{api::Node as _, layout::Layout};
 use blixard_rpc::{
@@ -13,7 +14,6 @@ use blixard_services::{
     cluster::{ClusterAdmin as _, ClusterAdminClient, NewMember, NewToken, Operation, PeerRole},
     node::{NodeHealth as _, NodeHealthClient},
 };
-use blixard_tests::folder::Folder;
 
 use super::{Cluster, patiently};
 

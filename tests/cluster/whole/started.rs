@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::folder::Folder;
 use blixard_node::init;
 use blixard_raft_cluster::process::READY;
 use blixard_services::image::{ImageFormat, Images, ImagesClient};
-use blixard_tests::folder::Folder;
 use rustix::{
     fs::OFlags,
     process::{Pid, Signal, kill_process},

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use blixard_harness::folder::Folder;
 use blixard_node::{
     join::join,
     status::Admin,
@@ -20,7 +21,6 @@ use blixard_services::{
     cluster::{ClusterAdmin, ClusterAdminClient, NewPeer, NewToken, PeerRole},
     status::{NodeStatus, NodeStatusClient},
 };
-use blixard_tests::folder::Folder;
 use rcgen::{KeyPair, PublicKeyData};
 
 use super::{Cluster, patiently, revoked::until_role};

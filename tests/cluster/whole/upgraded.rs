@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, env, time::Duration};
 
+use blixard_harness::folder::Folder;
 use blixard_node::{
     admin::transport,
     control::{Control as _, ControlClient},
@@ -19,7 +20,7 @@ use blixard_services::{
     image::{ImageFormat, ImageState, Images, ImagesClient, Provider},
     vm::{Change, VmState, Vms, VmsClient},
 };
-use blixard_tests::{folder::Folder, nano::nano};
+use blixard_system_tests::nano;
 use tokio::process::Command;
 
 use super::{Cluster, patiently};
@@ -43,6 +44,7 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
     cluster.share_an_image().await;
     // The first two releases have no list of machines, so the same name can exist on every node.
     let has_control = cluster.has_control().await;
+    let has_maintenance = cluster.set_drained(false).await.is_ok();
     let processes = cluster.start_machines(has_control).await;
     let load = Load::start(&cluster.client, 4, 100);
     for (direction, command) in [("upgraded", new), ("downgraded", old)] {
@@ -58,7 +60,7 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
             cluster.has_everything(&processes).await;
             if direction == "upgraded" {
                 cluster.check_control(has_control || id == 3).await;
-                cluster.check_maintenance(id == 3).await;
+                cluster.check_maintenance(has_maintenance || id == 3).await;
             }
             println!(
                 "node {id} was {direction}, {} writes",
@@ -115,24 +117,30 @@ impl Cluster {
     /// Checks that maintenance is refused until all nodes know it. Node 1 then stays drained, so that
     /// the released nodes open that record too.
     async fn check_maintenance(&self, is_on_all_nodes: bool) {
-        let answer = patiently(async {
+        let expected = if is_on_all_nodes {
+            Ok(())
+        } else {
+            Err(Code::Unimplemented)
+        };
+        assert_eq!(self.set_drained(true).await, expected);
+    }
+
+    /// Asks the leader to begin or end the maintenance of node 1.
+    async fn set_drained(&self, is_drained: bool) -> Result<(), Code> {
+        patiently(async {
             loop {
                 let leader = elected(&self.client, None).await.unwrap();
                 let control = ControlClient::new(self.admin.channels[&leader].clone());
-                match control.set_drained(&Context::background(), 1, true).await {
+                match control
+                    .set_drained(&Context::background(), 1, is_drained)
+                    .await
+                {
                     Err(status) if status.code() == Code::Unavailable => {}
                     answer => return answer.map_err(|it| it.code()),
                 }
             }
-        });
-        assert_eq!(
-            answer.await,
-            if is_on_all_nodes {
-                Ok(())
-            } else {
-                Err(Code::Unimplemented)
-            }
-        );
+        })
+        .await
     }
 
     /// Shares an image on the first node, and fetches it on the second.

@@ -2,11 +2,10 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::Command,
     time::Duration,
 };
 
-use blixard_harness::{folder::Folder, net::soon, tools};
+use blixard_harness::{folder::Folder, net::soon};
 use blixard_rpc::{
     Router,
     transport::grpc::{GrpcHandle, GrpcServer},
@@ -14,7 +13,6 @@ use blixard_rpc::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{UnixListener, UnixStream},
-    task::spawn_blocking,
 };
 
 use crate::support::{
@@ -85,28 +83,5 @@ async fn the_authority_may_be_a_path() {
         assert_eq!(kinds, [1, 0, 1], "{authority}: headers, data, trailers");
         assert_eq!(frames[1].1, framed(&bytes_value(b"a")));
     }
-    soon(server.shutdown(Duration::ZERO)).await;
-}
-
-#[tokio::test]
-async fn grpcio_calls_over_a_unix_socket() {
-    const CALLS: &str = r#"
-import sys, grpc
-with grpc.insecure_channel("unix:" + sys.argv[1]) as channel:
-    echo = channel.unary_unary("/raw.v1.Target/Echo")
-    # The second call refers to the authority of the first.
-    for _ in range(2):
-        assert echo(b"\n\x01a", timeout=10) == b"\n\x01a"
-"#;
-    let Some(python) = tools::find("PYTHON_WITH_GRPC", "python/bin/python") else {
-        return;
-    };
-    let (server, _folder, path) = serve("grpcio");
-    let mut command = Command::new(python);
-    command.args(["-c", CALLS]).arg(path);
-    let output = spawn_blocking(move || command.output()).await.unwrap();
-    let output = output.unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{errors}");
     soon(server.shutdown(Duration::ZERO)).await;
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Memory, Router, connect,
     middleware::{Next, from_fn},
     reflection::ReflectionClient,
     transport::grpc::{GrpcServer, ServerTls},
 };
-use blixard_tests::net::soon;
 use futures_util::{
     StreamExt as _, TryStreamExt as _,
     future::{join_all, ready},

@@ -7,11 +7,11 @@ use axum::{
     middleware::map_request,
     routing::get,
 };
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Code, Context, Result, Router, iroh_service,
     transport::grpc::{GrpcConnector, GrpcServer},
 };
-use blixard_tests::net::soon;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},

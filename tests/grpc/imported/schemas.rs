@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use blixard_harness::folder::Folder;
 use blixard_rpc_build::Builder;
-use blixard_tests::folder::Folder;
 
 /// A folder with `a.proto`, its imports and the generated code.
 struct Project(Folder);

@@ -2,13 +2,13 @@
 
 use std::{cell::Cell, future::pending, sync::Arc, time::Duration};
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Memory, Peer, Router, connect,
     middleware::{Authorize, Caller},
     runner::{Carry, Migration, MigrationStrategy},
     transport::{grpc::TonicChannel, iroh::SecretKey},
 };
-use blixard_tests::net::soon;
 use futures_util::{
     StreamExt as _,
     future::join_all,

@@ -1,11 +1,11 @@
 //! The traits that `blixard-rpc-build` generates.
 
+use blixard_harness::folder::Folder;
 use blixard_rpc::{
     Channel, Code, ConnectClient as _, Memory, Result, Router, connect, iroh_service,
     reflection::ReflectionClient,
 };
 use blixard_rpc_build::{Builder, SchemaFile};
-use blixard_tests::folder::Folder;
 
 use super::{
     key, on_both,

@@ -5,8 +5,8 @@ use std::{
     task::{Context as TaskContext, Poll},
 };
 
+use blixard_harness::net::soon;
 use blixard_rpc::{Channel, Context, Streaming, transport::grpc::GrpcConnector};
-use blixard_tests::net::soon;
 use bytes::{Buf, BufMut, Bytes};
 use tonic::{
     Request, Response, Status,

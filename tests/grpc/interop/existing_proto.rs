@@ -1,10 +1,10 @@
 //! A service with an existing `.proto` file: a trait of blixard-rpc uses the message types that prost generates.
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Result, Status, Streaming, iroh_service,
     transport::grpc::{GrpcConnector, GrpcServer},
 };
-use blixard_tests::net::soon;
 use tokio_stream::StreamExt;
 use tonic::{Request, Response};
 

@@ -5,6 +5,7 @@
 
 use std::{collections::HashMap, net::SocketAddr};
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Code, Router, Streaming,
     transport::grpc::{Grpc, GrpcConnector, GrpcServer},
@@ -13,7 +14,6 @@ use blixard_services::health::{
     Health, HealthCheckRequest, HealthCheckResponse, HealthClient, HealthListRequest, MAX_LISTED,
     Reporter, ServingStatus,
 };
-use blixard_tests::net::soon;
 use http::uri::PathAndQuery;
 use tonic_health::pb::{
     HealthCheckRequest as Request, health_check_response::ServingStatus as Says,

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Result, Router, Streaming, iroh_service,
     transport::grpc::{Grpc, GrpcServer},
 };
-use blixard_tests::net::soon;
 use tonic::transport::Endpoint;
 
 #[iroh_service(package = "balanced.v1")]

@@ -1,12 +1,8 @@
-//! Calls between blixard-rpc and unmodified tonic, in every shape and in both directions, and in
-//! `foreign` the same with other languages. The code of tonic's clients and servers is generated from
-//! the `.proto` files that the traits print.
+//! Calls between blixard-rpc and unmodified tonic, in every shape and in both directions. The code of
+//! tonic's clients and servers is generated from the `.proto` files that the traits print.
 
 mod bytes_codec;
 mod existing_proto;
-// The tests of the command line share this folder.
-#[path = "../../foreign/mod.rs"]
-mod foreign;
 mod health;
 mod host;
 mod load_balancing;

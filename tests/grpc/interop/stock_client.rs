@@ -2,11 +2,11 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Code, Router,
     transport::grpc::{Encoding, GrpcServer, GrpcService},
 };
-use blixard_tests::net::soon;
 use tokio_stream::StreamExt;
 use tonic::{Request, codec::CompressionEncoding, metadata::MetadataValue, transport::Channel};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     CallOptions, Channel, Code, Context, ResponseMetadata, Status, Streaming,
     transport::grpc::{Encoding, Grpc, GrpcConnector},
 };
-use blixard_tests::net::soon;
 use tonic::codec::CompressionEncoding;
 
 use crate::interop::{

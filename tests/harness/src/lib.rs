@@ -2,6 +2,7 @@
 
 pub mod folder;
 pub mod lab;
+pub mod lasting;
 pub mod ledger;
 pub mod net;
 pub mod process;

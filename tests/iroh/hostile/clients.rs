@@ -1,12 +1,12 @@
 //! Protocol violations by clients: the reaction of the server, and the effect on the connection. Other connections are never affected.
 
+use blixard_harness::net::{dial, serve, soon};
 use blixard_rpc::{
     Code, Message, Metadata,
     codec::Codec,
     method::Fingerprint,
     wire::{Hello, limits},
 };
-use blixard_tests::net::{dial, serve, soon};
 use bytes::Bytes;
 
 use crate::hostile::{

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_harness::process::{alone, resident_bytes};
 use blixard_rpc::{
     link::{Limits, MAX_INBOUND_BYTES},
@@ -10,7 +11,6 @@ use blixard_rpc::{
         AcceptConfig, CONNECTION_WINDOW_BYTES, IrohServer, SEND_WINDOW_BYTES, ServerHandle,
     },
 };
-use blixard_tests::net::{dial, endpoint, serve, soon};
 use bytes::Bytes;
 use tokio::{task::JoinSet, time::timeout};
 

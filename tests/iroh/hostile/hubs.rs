@@ -1,11 +1,11 @@
 //! Servers that misuse the services which their client offers.
 
+use blixard_harness::net::{endpoint, soon};
 use blixard_rpc::{
     Code,
     transport::iroh::{AcceptConfig, IrohConnector, IrohServer},
     wire::Hello,
 };
-use blixard_tests::net::{endpoint, soon};
 use iroh::endpoint::ConnectionError;
 
 use crate::hostile::{

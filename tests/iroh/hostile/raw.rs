@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use blixard_harness::net::{endpoint, soon};
 use blixard_rpc::{
     Code, Metadata, Priority, Status,
     link::CloseCode,
@@ -11,7 +12,6 @@ use blixard_rpc::{
         put_length, split_call,
     },
 };
-use blixard_tests::net::{endpoint, soon};
 use bytes::{Bytes, BytesMut};
 use iroh::endpoint::{
     Connection, ConnectionError, ReadError, ReadExactError, RecvStream, SendStream,

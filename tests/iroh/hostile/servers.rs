@@ -3,13 +3,13 @@
 
 use std::{future::Future, pin::Pin, time::Duration};
 
+use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
     Code,
     link::LivenessConfig,
     transport::iroh::{Endpoint, IrohConnector},
     wire::{FrameType, StatusHead},
 };
-use blixard_tests::net::{dial, endpoint, serve, soon};
 use bytes::Bytes;
 use iroh::endpoint::{Connection, RecvStream, SendStream};
 

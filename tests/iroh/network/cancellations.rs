@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::lasting::{Handler, Lasting as _, LastingClient};
 use blixard_harness::net::{dial, serve, soon};
 use blixard_harness::process::{alone, resident_bytes};
 use blixard_rpc::{CallOptions, Code, Streaming, transport::iroh::IrohConnection};
@@ -18,8 +19,6 @@ use tokio::{
     task::{JoinSet, yield_now},
     time::{MissedTickBehavior, interval},
 };
-
-use crate::network::service::{Handler, Lasting as _, LastingClient};
 
 /// Returns the duration of the test on an idle machine, in seconds. `CANCELLED_SECONDS=60` makes it longer.
 fn seconds() -> u64 {

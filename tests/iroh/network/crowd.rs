@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::lasting::{Handler, Lasting as _, LastingClient};
 use blixard_harness::net::{dial_from, endpoint, soon};
 use blixard_rpc::{
     Status,
@@ -12,8 +13,6 @@ use blixard_rpc::{
 };
 use bytes::Bytes;
 use tokio::task::JoinSet;
-
-use crate::network::service::{Handler, Lasting as _, LastingClient};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_start_together_wait_for_their_handshakes() {

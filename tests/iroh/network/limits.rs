@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use blixard_harness::lasting::{Handler, Lasting as _, LastingClient};
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
     CallOptions, Code, Dispatch as _, Result, Router, Status, Streaming,
@@ -13,8 +14,6 @@ use blixard_rpc::{
 use bytes::Bytes;
 use futures_util::poll;
 use tokio::task::unconstrained;
-
-use crate::network::service::{Handler, Lasting as _, LastingClient};
 
 #[iroh_service(package = "full.v1")]
 trait LongErrors {

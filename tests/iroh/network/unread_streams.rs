@@ -2,6 +2,7 @@
 
 use std::{env, time::Duration};
 
+use blixard_harness::lasting::{Handler, Lasting as _, LastingClient};
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
     Reach, Status, Streaming,
@@ -14,8 +15,6 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-
-use crate::network::service::{Handler, Lasting as _, LastingClient};
 
 /// Checks that small and large calls are still answered.
 async fn check_other_calls(client: &LastingClient<IrohConnection>) {

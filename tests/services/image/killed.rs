@@ -2,9 +2,9 @@
 
 use std::{fs, os::unix::fs::MetadataExt as _};
 
+use blixard_harness::folder::Folder;
 use blixard_rpc::transport::iroh::SecretKey;
 use blixard_services::image::{ImageFormat, ImageState, Images, SourceState};
-use blixard_tests::folder::Folder;
 
 use super::node::{MIB, Node, Process, content, finish, in_time, until};
 

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::tools::{installed, root};
 use blixard_rpc::{Channel, Code, Memory, Router};
 use blixard_services::{
     image::{ImageHost, ImageState, Images, STAYS_FOR},
@@ -16,7 +17,6 @@ use blixard_services::{
         VmSpec, VmState, Vms, VmsClient,
     },
 };
-use blixard_tests::tools::{installed, root};
 
 use super::node::{MIB, Node, content, in_time};
 

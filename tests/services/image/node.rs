@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{folder::Folder, net::endpoint_of, seed::Seed};
 use blixard_rpc::{
     Channel, Memory, Pool, Result, Router, Streaming,
     transport::{
@@ -21,7 +22,6 @@ use blixard_services::image::{
     self, Done, GetEvent, GetResponse, ImageConfig, ImageFormat, ImageHost, Images, ImagesClient,
     Progress, Provider, ShareEvent,
 };
-use blixard_tests::{folder::Folder, net::endpoint_of, seed::Seed};
 use iroh::{EndpointAddr, TransportAddr, protocol::Router as Protocols};
 
 pub(crate) const MIB: usize = 1 << 20;
@@ -209,7 +209,7 @@ impl Process {
     pub(crate) fn begin_with(mut program: Command, folder: &Folder, key: &SecretKey) -> Self {
         let key = hex(&key.to_bytes());
         let mut child = program
-            .arg(env!("CARGO_BIN_EXE_peer"))
+            .arg(env!("CARGO_BIN_EXE_service_host"))
             .arg("images")
             .arg(folder.path())
             .arg(key)

@@ -2,6 +2,10 @@
 
 use std::{fs, pin::pin};
 
+use blixard_harness::{
+    folder::Folder,
+    net::{dial_from, endpoint, endpoint_of, serve},
+};
 use blixard_rpc::{
     Channel, Code, Context, Memory, Pool, Result, Router, Status, Streaming,
     middleware::{Next, from_fn},
@@ -14,10 +18,6 @@ use blixard_services::{
         Change, Disk, DiskFormat, HostConfig, MigrationMode, Qemu, QemuConfig, VmEvent, VmHost,
         VmSpec, VmState, Vms, VmsClient,
     },
-};
-use blixard_tests::{
-    folder::Folder,
-    net::{dial_from, endpoint, endpoint_of, serve},
 };
 use futures_util::StreamExt as _;
 use iroh::protocol::Router as Protocols;

@@ -2,9 +2,9 @@
 
 use std::{fs, os::unix::fs::symlink, process::Command};
 
+use blixard_harness::tools::{installed, skip_even_in_ci};
 use blixard_rpc::{Code, Status};
 use blixard_services::image::{ImageFormat, Images, Provider};
-use blixard_tests::tools::{installed, skip_even_in_ci};
 
 use super::node::{MIB, Node, content, in_time, share};
 

@@ -2,9 +2,9 @@
 
 use std::{fs, path::Path};
 
+use blixard_harness::{folder::Folder, net::endpoint_of};
 use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::image::{ImageConfig, ImageHost, ImageState, Images};
-use blixard_tests::{folder::Folder, net::endpoint_of};
 
 use super::node::{MIB, Node, content, in_time};
 

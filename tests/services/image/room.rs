@@ -6,9 +6,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use blixard_harness::{folder::Folder, tools::skip_even_in_ci};
 use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::image::{ImageFormat, ImageState, Images};
-use blixard_tests::{folder::Folder, tools::skip_even_in_ci};
 
 use super::node::{MIB, Node, Process, content, finish, in_time, share};
 

@@ -11,12 +11,12 @@ use std::{
     },
 };
 
+use blixard_harness::{folder::Folder, net::endpoint};
 use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::{
     auth::{Access, Peers, Policy},
     image::{self, ImageConfig, ImageFormat, Images, Provider, Source, SourceState},
 };
-use blixard_tests::{folder::Folder, net::endpoint};
 use iroh::{
     Endpoint, EndpointAddr,
     endpoint::Connection,

@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use blixard_harness::{folder::Folder, net::endpoint_of, tools::root};
 use blixard_rpc::{Code, transport::iroh::SecretKey};
 use blixard_services::image::{ImageConfig, ImageHost, ImageState, Images};
-use blixard_tests::{folder::Folder, net::endpoint_of, tools::root};
 
 use super::node::{Node, in_time};
 

@@ -207,7 +207,7 @@ async fn a_closing_host_ends_all_streams() {
     let mut events = node.vms.watch(None).await.unwrap();
     node.host.close().await;
     let over = loop {
-        match blixard_tests::net::soon(events.next()).await.unwrap() {
+        match blixard_harness::net::soon(events.next()).await.unwrap() {
             Ok(_) => {}
             Err(status) => break status,
         }

@@ -6,11 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Disk, DiskFormat, HostConfig, Vm, VmSpec, VmState, Vms, VmsClient,
 };
-use blixard_tests::{net::soon, tools::installed};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::vm::{

@@ -6,9 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::net::soon;
 use blixard_rpc::Streaming;
 use blixard_services::vm::{Cause, Change, DesiredState, VmEvent, VmState, Vms, WatchResponse};
-use blixard_tests::net::soon;
 
 use crate::vm::{
     adopted::greeting,

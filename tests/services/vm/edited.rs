@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::tools::installed;
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Hardware, HealthCheck, Network, PortForward, Probe, RecoveryPolicy, VmSpec, VmState,
     Vms,
 };
-use blixard_tests::tools::installed;
 
 use crate::vm::{
     node::{Folder, Node, QEMU, argument, check_refused, kill, nano, until},

@@ -2,9 +2,9 @@
 
 use std::{fs, process::Command};
 
+use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::{Code, Result};
 use blixard_services::vm::{Change, KernelBoot, VmSpec, VmState, Vms, VmsClient};
-use blixard_tests::{net::soon, tools::installed};
 
 use crate::vm::{
     killed::Daemon,

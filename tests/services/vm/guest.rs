@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use blixard_tests::tools::{installed, root};
+use blixard_harness::tools::{installed, root};
 
 #[test]
 fn the_guest_matches_its_source() {

@@ -10,12 +10,12 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::tools::installed;
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Cause, Change, DesiredState, HealthCheck, HostConfig, PortForward, Probe, RecoveryPolicy, Vm,
     VmHealth, VmSpec, VmState, Vms,
 };
-use blixard_tests::tools::installed;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,

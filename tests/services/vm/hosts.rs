@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Code, Dispatch,
     call::{Request, Response},
@@ -14,7 +15,6 @@ use blixard_services::vm::{
     Accelerator, Cause, Change, DesiredState, HostConfig, MigrationMode, Qemu, Vm, VmEvent, VmSpec,
     VmState, Vms, backend::Hypervisor as _,
 };
-use blixard_tests::net::soon;
 
 use crate::vm::{
     migrate::migrate,

@@ -1,5 +1,6 @@
 //! Machines move only to the node whose key is in the configuration.
 
+use blixard_harness::{net::soon, secrets::Authority, tools::installed};
 use blixard_node::config::MemberSettings;
 use blixard_rpc::{
     Channel, Pool, Router,
@@ -9,7 +10,6 @@ use blixard_rpc::{
     },
 };
 use blixard_services::vm::{Cause, Change, HostConfig, MigrationMode, VmState, Vms};
-use blixard_tests::{net::soon, secrets::Authority, tools::installed};
 
 use crate::vm::node::{Folder, Node, QEMU, nano, until_vm};
 

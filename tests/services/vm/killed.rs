@@ -12,9 +12,9 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{net::soon, seed::Seed, tools::installed};
 use blixard_rpc::{Channel, Code, Pool, Result, transport::grpc::GrpcConnector};
 use blixard_services::vm::{Change, DesiredState, Vm, VmProcess, VmState, Vms, VmsClient};
-use blixard_tests::{net::soon, seed::Seed, tools::installed};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::vm::node::{Folder, QEMU, nano, until_gone, until_vm};
@@ -34,7 +34,7 @@ impl Daemon {
 
     /// Starts the daemon through a program that executes the command in its last arguments.
     pub(crate) fn begin_with(mut program: Command, folder: &Path) -> (Self, SocketAddr) {
-        program.arg(env!("CARGO_BIN_EXE_peer"));
+        program.arg(env!("CARGO_BIN_EXE_service_host"));
         Self::begin_as(program, folder)
     }
 

@@ -2,6 +2,7 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use blixard_harness::net::{dial, serve, soon};
 use blixard_rpc::{
     Channel, Pool, Router,
     transport::grpc::{GrpcConnector, GrpcServer},
@@ -9,7 +10,6 @@ use blixard_rpc::{
 use blixard_services::vm::{
     Accelerator, Cause, Change, DesiredState, Qemu, ResetPolicy, VmState, Vms, VmsClient,
 };
-use blixard_tests::net::{dial, serve, soon};
 use tokio::net::TcpListener;
 
 use crate::vm::node::{Node, QEMU, Terminal, is_there, nano, until, until_gone, until_vm};
@@ -240,7 +240,7 @@ async fn the_accelerator_is_probed_and_cached() {
 /// A daemon that is killed during the accelerator probe leaves a process, which the next daemon kills.
 #[test]
 fn a_leftover_probe_is_killed() {
-    if !blixard_tests::tools::installed(QEMU) {
+    if !blixard_harness::tools::installed(QEMU) {
         return;
     }
     let folder = crate::vm::node::Folder::new();
@@ -268,7 +268,7 @@ fn a_leftover_probe_is_killed() {
 
 #[tokio::test]
 async fn a_missing_or_broken_qemu_is_reported_and_leaves_nothing() {
-    if !blixard_tests::tools::installed(QEMU) {
+    if !blixard_harness::tools::installed(QEMU) {
         return;
     }
     let broken = "#!/bin/sh\necho 'no such machine' >&2\nexit 7\n";

@@ -6,10 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::{net::soon, tools::find};
 use blixard_services::vm::{
     Cause, Change, HealthCheck, KernelBoot, MigrationMode, Probe, VmHealth, VmSpec, VmState, Vms,
 };
-use blixard_tests::{net::soon, tools::find};
 
 use crate::vm::{
     migrate::{Pair, migrate, until_moved},

@@ -7,6 +7,10 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{
+    net::{endpoint_of, soon},
+    tools::installed,
+};
 use blixard_rpc::{
     Channel, Code, Dispatch, Router, Status, Streaming,
     call::{Request, Response},
@@ -18,10 +22,6 @@ use blixard_services::{
         Cause, Change, DesiredState, HealthCheck, HostConfig, MigrationMode, MigrationPhase, Probe,
         QemuConfig, RecoveryPolicy, Vm, VmEvent, VmHealth, VmMoved, VmState, Vms, WatchResponse,
     },
-};
-use blixard_tests::{
-    net::{endpoint_of, soon},
-    tools::installed,
 };
 
 use crate::vm::node::{

@@ -9,12 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use blixard_harness::{net::soon, seed::Seed, tools::installed};
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Disk, DiskFormat, HealthCheck, MigrationMode, Probe, RecoveryPolicy, Vm, VmSpec,
     VmState, Vms, VmsClient,
 };
-use blixard_tests::{net::soon, seed::Seed, tools::installed};
 use tokio::time::{sleep, timeout};
 
 use crate::vm::{

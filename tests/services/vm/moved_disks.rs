@@ -8,13 +8,13 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::{Code, Status};
 use blixard_services::vm::{
     Cause, Change, Disk, DiskFormat, HostConfig, MigrationMode, Qemu, QemuConfig, Vm, VmSpec,
     VmState, Vms,
     backend::{Hypervisor as _, MachineId},
 };
-use blixard_tests::{net::soon, tools::installed};
 
 use crate::vm::{
     migrate::{Pair, migrate, until_moved},

@@ -2,7 +2,7 @@
 
 use std::{env, process::Command, thread};
 
-use blixard_tests::tools::{installed, skip};
+use blixard_harness::tools::{installed, skip};
 use rustix::process::geteuid;
 
 use crate::vm::node::QEMU;

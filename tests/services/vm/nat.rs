@@ -2,8 +2,8 @@
 
 use std::{fs, io::ErrorKind, net::UdpSocket, process::Command, time::Duration};
 
+use blixard_harness::tools::installed;
 use blixard_services::vm::{Hardware, Network, PortForward, VmSpec};
-use blixard_tests::tools::installed;
 
 use crate::vm::node::{Folder, Node, QEMU, Terminal, nano};
 

@@ -8,17 +8,17 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{
+    net::soon,
+    tools::{installed, root},
+};
 use blixard_rpc::{Channel, Code, Memory, Router, Streaming};
 use blixard_services::vm::{
     Accelerator, Change, ConsoleRequest, ConsoleResponse, Disk, DiskFormat, EditResponse, Hardware,
     HostConfig, Qemu, QemuConfig, Vm, VmEvent, VmHost, VmSpec, VmState, Vms, VmsClient,
     WatchResponse,
 };
-pub(crate) use blixard_tests::nano::nano;
-use blixard_tests::{
-    net::soon,
-    tools::{installed, root},
-};
+pub(crate) use blixard_system_tests::nano;
 use bytes::Bytes;
 use rustix::process::{Pid, Signal, kill_process};
 

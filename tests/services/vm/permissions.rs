@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{net::soon, tools::installed};
 use blixard_services::vm::{
     Change, Disk, DiskFormat, MigrationMode, QemuConfig, VmSpec, VmState, Vms,
 };
-use blixard_tests::{net::soon, tools::installed};
 use rustix::{fs::Mode, process::umask};
 
 use crate::vm::{

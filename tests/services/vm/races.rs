@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use blixard_harness::net::soon;
 use blixard_rpc::{Channel, Code, Memory, Router, Status};
 use blixard_services::vm::{
     Cause, Change, DesiredState, HealthCheck, HostConfig, MigrationMode, Probe, Reason,
     RecoveryPolicy, VmEvent, VmHealth, VmState, Vms, VmsClient, backend::GuestState,
 };
-use blixard_tests::net::soon;
 
 use crate::vm::{
     fake::Fake,

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::{
     Channel, Dispatch, Memory, Message as _, Result,
     call::{Body, BodyStream, Request, Response},
@@ -22,7 +23,6 @@ use blixard_services::vm::{
     Change, Disk, DiskFormat, HostConfig, MigrationMode, Qemu, ReceiveResponse, TransferAnswer,
     VmSpec, Vms, VmsClient, backend::Hypervisor as _,
 };
-use blixard_tests::{net::soon, tools::installed};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 

@@ -2,12 +2,12 @@
 
 use std::{fs, os::unix::fs::symlink};
 
+use blixard_harness::net::soon;
 use blixard_rpc::{Code, Status};
 use blixard_services::vm::{
     Change, Disk, DiskFormat, Hardware, HealthCheck, HostConfig, KernelBoot, MAX_REQUEST_ID_BYTES,
     MigrationMode, PortForward, Probe, RecoveryPolicy, Vm, VmSpec, VmState, Vms,
 };
-use blixard_tests::net::soon;
 
 use crate::vm::node::{Node, nano, until};
 
@@ -505,7 +505,7 @@ async fn a_guest_cannot_reach_the_node() {
 /// A wrapper script that starts QEMU would be taken for QEMU itself, and could end without it.
 #[tokio::test]
 async fn a_wrapper_of_qemu_is_refused_and_leaves_no_process() {
-    if !blixard_tests::tools::installed(crate::vm::node::QEMU) {
+    if !blixard_harness::tools::installed(crate::vm::node::QEMU) {
         return;
     }
     let folder = crate::vm::node::Folder::new();
@@ -619,7 +619,7 @@ async fn invalid_health_checks_and_policies_are_refused() {
 /// The running machines of a node share a memory limit, and a stopped machine frees its memory.
 #[tokio::test]
 async fn running_machines_share_a_memory_limit() {
-    if !blixard_tests::tools::installed(crate::vm::node::QEMU) {
+    if !blixard_harness::tools::installed(crate::vm::node::QEMU) {
         return;
     }
     let folder = crate::vm::node::Folder::new();

@@ -2,11 +2,11 @@
 
 use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, process::Command, time::Duration};
 
+use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Cause, Change, Disk, DiskFormat, QemuConfig, Vm, VmEvent, VmSpec, VmState, Vms, VmsClient,
 };
-use blixard_tests::{net::soon, tools::installed};
 
 use crate::vm::node::{Folder, Node, QEMU, Terminal, nano, until, within_a_minute};
 

@@ -2,12 +2,12 @@
 
 use std::{fs, path::Path};
 
-use blixard_rpc::Code;
-use blixard_services::vm::{Change, DiskFormat, Qemu, VmHost, VmState, Vms};
-use blixard_tests::{
+use blixard_harness::{
     net::soon,
     tools::{installed, root},
 };
+use blixard_rpc::Code;
+use blixard_services::vm::{Change, DiskFormat, Qemu, VmHost, VmState, Vms};
 
 use crate::vm::node::{Folder, Node, QEMU, until};
 

@@ -2,8 +2,8 @@
 
 use std::{fs, os::unix::fs::chown, path::PathBuf, process::Command};
 
+use blixard_harness::{net::soon, tools::installed};
 use blixard_services::vm::{Change, VmState, Vms};
-use blixard_tests::{net::soon, tools::installed};
 use rustix::process::geteuid;
 
 use crate::vm::{
@@ -23,7 +23,7 @@ async fn machines_run_without_root_and_in_a_sandbox() {
         chown(&folder.0, Some(UNPRIVILEGED), Some(UNPRIVILEGED)).unwrap();
         // The build folder may be accessible only to root.
         let program = folder.0.join("peer");
-        let built = PathBuf::from(env!("CARGO_BIN_EXE_peer"));
+        let built = PathBuf::from(env!("CARGO_BIN_EXE_service_host"));
         fs::hard_link(&built, &program)
             .or_else(|_| fs::copy(&built, &program).map(drop))
             .unwrap();

@@ -5,14 +5,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use blixard_harness::{
+    net::soon,
+    tools::{find, installed},
+};
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Hardware, MigrationMode, Network, Qemu, Vm, VmSpec, VmState, Vms,
     backend::{Guest as _, Hypervisor as _, MachineId},
-};
-use blixard_tests::{
-    net::soon,
-    tools::{find, installed},
 };
 
 use crate::vm::{

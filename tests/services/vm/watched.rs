@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use blixard_harness::net::soon;
 use blixard_rpc::{Code, Streaming};
 use blixard_services::vm::{
     Change, HealthCheck, MAX_CHANGES_KEPT, Probe, Vm, VmEvent, VmState, Vms, WatchResponse,
     machine::STEPS,
 };
-use blixard_tests::net::soon;
 
 use crate::vm::node::{Node, nano, until_gone};
 use VmState::{Created, Deleting, Running, Starting, Stopped, Stopping};

@@ -1,6 +1,6 @@
 //! Compares the services in `services/` with the checked-in schemas in `services/proto`, and reports breaking changes.
 
-use blixard_tests::tools::root;
+use blixard_harness::tools::root;
 
 /// `UPDATE_PROTO=1 cargo test --workspace --test calls agreed` accepts compatible changes.
 #[test]

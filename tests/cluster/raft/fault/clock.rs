@@ -6,8 +6,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use blixard_harness::{seed::Seed, tools};
 use blixard_raft_cluster::api::Node as _;
-use blixard_tests::{seed::Seed, tools};
 
 use super::POLL;
 use crate::raft::Cluster;

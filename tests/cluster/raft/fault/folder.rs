@@ -2,8 +2,8 @@
 
 use std::{fs, time::Duration};
 
+use blixard_harness::seed::Seed;
 use blixard_raft_cluster::{api::Node as _, node::LONG_ELECTION_TIMEOUT, show::elected};
-use blixard_tests::seed::Seed;
 use tokio::time::timeout;
 
 use crate::raft::{

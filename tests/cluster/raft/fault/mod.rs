@@ -9,8 +9,8 @@ mod version;
 
 use std::time::Duration;
 
+use blixard_harness::seed::Seed;
 use blixard_raft_cluster::show::elected;
-use blixard_tests::seed::Seed;
 
 pub(crate) use self::disk::Disk;
 use crate::raft::{

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
+use blixard_harness::seed::Seed;
 use blixard_raft_cluster::{api::Node as _, show::elected};
-use blixard_tests::seed::Seed;
 
 use super::POLL;
 use crate::raft::{Cluster, space::Drop};

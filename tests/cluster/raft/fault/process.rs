@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use blixard_tests::seed::Seed;
+use blixard_harness::seed::Seed;
 
 use super::POLL;
 use crate::raft::{Cluster, space::Drop};

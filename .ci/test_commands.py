@@ -1,0 +1,83 @@
+"""Tests the two test commands, the build script of the programs, and the inputs of the parts."""
+
+import functools
+import json
+import os
+import shutil
+import subprocess
+import tomllib
+
+import pytest
+from parts import CHECK, ROOT, ask, files_in
+
+FRAMEWORK = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["alias"]["test-framework"]
+EXCLUDED = FRAMEWORK.split(" --exclude ")[1:]
+SYSTEM = " -p ".join(["test", *EXCLUDED, "blixard-test-features"])
+WORKSPACE = "test --workspace"
+
+
+@functools.cache
+def units(command):
+    """Returns what cargo would compile for a command. Equal keys mean the same compiled files."""
+    arguments = ["cargo", *command.split(), "--locked", "--unit-graph", "-Zunstable-options"]
+    env = os.environ | {"RUSTC_BOOTSTRAP": "1"}
+    graph = json.loads(subprocess.check_output(arguments, cwd=ROOT, env=env))["units"]
+
+    @functools.cache
+    def key(index):
+        unit = dict(graph[index])
+        needed = sorted(key(it["index"]) for it in unit.pop("dependencies"))
+        return hash((json.dumps(unit), *needed))
+
+    return {key(index): unit for index, unit in enumerate(graph)}
+
+
+def programs_of(command):
+    tests = [it for it in units(command).values() if it["mode"] in ("test", "doctest")]
+    return [(it["target"]["src_path"], it["mode"]) for it in tests]
+
+
+def test_each_test_belongs_to_one_command():
+    assert sorted(programs_of(FRAMEWORK) + programs_of(SYSTEM)) == sorted(programs_of(WORKSPACE))
+
+
+@pytest.mark.parametrize("command", [FRAMEWORK, SYSTEM])
+def test_dependencies_are_compiled_once(command):
+    others = [unit for key, unit in units(command).items() if key not in units(WORKSPACE)]
+    again = [it for it in others if it["pkg_id"].startswith("registry+") or command == SYSTEM]
+    names = sorted({it["pkg_id"].rpartition("#")[2] for it in again})
+    assert not names, "add the missing features to tests/features/Cargo.toml"
+
+
+def test_the_framework_needs_neither_the_node_nor_its_hosts():
+    for unit in units(FRAMEWORK).values():
+        assert unit["target"]["name"] != "blixard_node"
+        assert not [it for it in unit["features"] if it.endswith("-host")]
+
+
+@pytest.mark.parametrize("command", ["cargo test-framework", "tests/system/run"])
+def test_ci_runs_the_commands_of_the_readme(command):
+    assert f"\n{command} " in (ROOT / "README.md").read_text()
+    assert f" {command} ;;" in (ROOT / ".ci/check").read_text()
+
+
+def test_only_a_release_build_follows_the_commit(tmp_path):
+    def shell(script):
+        env = {name: it for name, it in os.environ.items() if name != "BLIXARD_COMMIT"}
+        env["CARGO_TARGET_DIR"] = "target"
+        return subprocess.check_output(f"({script}) 2>&1", shell=True, cwd=tmp_path, env=env)
+
+    shell("cargo init --name program --vcs git")
+    shutil.copy(ROOT / "cli/build.rs", tmp_path)
+    (tmp_path / "src/main.rs").write_text('fn main() { print!("{}", env!("BLIXARD_VERSION")) }')
+    for is_first in (True, False):
+        shell("git add . && git -c user.name=test -c user.email= commit --allow-empty -m test")
+        assert (b"Compiling" in shell("cargo build")) == is_first
+        assert shell("cargo run -q") == b"0.1.0+debug"
+        assert shell("cargo run -q --release") == b"0.1.0+" + shell("git rev-parse HEAD")[:10]
+
+
+def test_the_inputs_of_the_parts_exist():
+    parts = subprocess.check_output([*CHECK, "--list"], text=True).split()
+    for pathspec in {it for part in parts for it in ask("--inputs", part)} - {"HEAD"}:
+        assert files_in(pathspec) != {b""}, pathspec

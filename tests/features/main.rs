@@ -1,0 +1,3 @@
+//! A package needs a target. The manifest explains the purpose of this package.
+
+fn main() {}

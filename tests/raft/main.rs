@@ -1,0 +1,7 @@
+//! The Raft transport without a node: messages, snapshots, stores and the adapter for TiKV's engine.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod killed_store;
+mod tikv;
+mod transport;

@@ -1,0 +1,10 @@
+//! The framework with the rest of a system: networks, proxies, and programs in other languages.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod examples;
+// The tests of the command line share this folder.
+#[path = "../foreign/mod.rs"]
+mod foreign;
+mod network;
+mod proxies;
