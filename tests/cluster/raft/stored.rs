@@ -219,9 +219,10 @@ async fn the_data_folder_of_the_fourth_release_opens_completely() {
     init(folder.path(), 1).unwrap();
     let new_key = key().to_string();
     unpack(&root().join("tests/stored/format-1/maintenance"), &own);
-    // Maintenance belongs to the key of a node.
+    // Maintenance belongs to the key of a node. Only gRPC would need a certificate for that key.
     for path in ["node-1.toml", "peers.toml", "members"].map(|it| folder.path().join(it)) {
         let text = fs::read_to_string(&path).unwrap();
+        let text = text.replace(r#"carry = "grpc""#, r#"carry = "iroh""#);
         fs::write(path, text.replace(&new_key, &key().to_string())).unwrap();
     }
     let admin = Admin::of(folder.path()).await.unwrap();
