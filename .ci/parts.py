@@ -141,7 +141,7 @@ class Schedule:
         self.ended.setdefault(part, threading.Event())
 
     def run(self) -> None:
-        """Runs each queue on a thread. A part waits only for earlier parts, so none waits for ever."""
+        """Runs each queue on a thread. A part waits only for earlier parts, so all parts end."""
         queues: dict[str, list[str]] = {}
         for part in self.ended:
             queues.setdefault(ask("--queue", part)[0], []).append(part)
@@ -179,12 +179,13 @@ class Schedule:
         for needed in filter(self.ended.__contains__, ask("--needs", part)):
             self.ended[needed].wait()
             if not self.results.is_done(needed):
-                return report(f"== {part}: not run, because it needs {needed}")
+                report(f"== {part}: not run, because it needs {needed}")
+                return
         self.results.run(part)
 
 
 def descendants(process: int) -> list[int]:
-    """The parts have no process groups of their own, in which `sudo` could not ask for a password."""
+    """The parts have no process groups, in which `sudo` could not ask for a password."""
     found = subprocess.run(["pgrep", "-P", str(process)], capture_output=True).stdout.split()
     return [it for child in map(int, found) for it in (child, *descendants(child))]
 
