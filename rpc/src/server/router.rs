@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use super::{
     checked::Checked,
+    conflicts::Tolerate,
     lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
@@ -186,6 +187,15 @@ impl Router {
         self
     }
 
+    /// Runs calls whose client and server could misread each other's values, and only logs a warning. By
+    /// default, such calls fail with `FAILED_PRECONDITION`.
+    ///
+    /// The metric and inspection still show the conflicts. The [guide](crate::guide::upgrading) explains them.
+    #[must_use]
+    pub fn tolerate_schema_conflicts(self) -> Self {
+        self.layer(Tolerate)
+    }
+
     /// Lists the connections on which iroh and gRPC serve this router in `peers`.
     #[must_use]
     pub fn peers(mut self, peers: &ConnectedPeers) -> Self {
@@ -357,7 +367,7 @@ impl Router {
             }
             // A client in this process may have sent its own descriptor of a method that this router does not have. Layers must not take
             // such a method for a known one.
-            Err(_) => unknown(&mut request.method),
+            Err(_) => unknown(request),
         }
         Ok(layered)
     }
@@ -575,9 +585,9 @@ fn address(service: &'static ServiceDescriptor) -> usize {
     std::ptr::from_ref(service).addr()
 }
 
-fn unknown(method: &mut Method) {
-    if let Method::Known(known) = method {
-        *method = Method::Path(known.path.into());
+fn unknown(request: &mut Request) {
+    if let Method::Known(known) = request.method {
+        request.replace_method(Method::Path(known.path.into()));
     }
 }
 

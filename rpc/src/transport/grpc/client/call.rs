@@ -31,7 +31,7 @@ use crate::{
     transport::grpc::{
         http2::ReceivedBody,
         protocol::{
-            Inbound, Next, Outbound, PREFIX_BYTES, Responses, Side,
+            Inbound, Next, Outbound, PREFIX_BYTES, Responses, Side, claim,
             encoding::{self, Encoding},
             headers::{
                 self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, PRIORITY, is_grpc,
@@ -162,7 +162,7 @@ fn head(
     }
     *head.version_mut() = http::Version::HTTP_2;
     let headers = head.headers_mut();
-    headers.reserve(3 + request.metadata.len());
+    headers.reserve(4 + request.metadata.len());
     headers.insert(TE, HeaderValue::from_static("trailers"));
     headers.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
     let mut deadline = None;
@@ -194,6 +194,7 @@ fn head(
         let name = priority_name(request.priority);
         headers.insert(PRIORITY, HeaderValue::from_static(name));
     }
+    claim::write(request, headers);
     headers::write(&request.metadata, headers);
     let pending = PendingCall {
         method: request.method.clone(),

@@ -29,11 +29,15 @@ pub(crate) const PRIORITY: HeaderName = HeaderName::from_static("blixard-priorit
 /// Marks a status of a call that no handler has seen. See [`Status::was_accepted`](crate::Status::was_accepted).
 pub(crate) const NOT_ACCEPTED: HeaderName = HeaderName::from_static("blixard-not-accepted");
 
+/// The claim of a client about the types of its call, in base64.
+pub(crate) const SCHEMA: HeaderName = HeaderName::from_static("blixard-schema");
+
 /// Content type of all gRPC messages that this crate sends.
 pub(crate) const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Headers that are not metadata, in addition to the names that [`Metadata`] reserves.
-static OWN: [HeaderName; 8] = [
+static OWN: [HeaderName; 9] = [
+    SCHEMA,
     GRPC_TIMEOUT,
     GRPC_ENCODING,
     GRPC_ACCEPT_ENCODING,

@@ -25,6 +25,7 @@ use crate::size_limits::SizeLimits;
 use crate::{
     admission::Accounts,
     admission::{Account, Quota},
+    agreement::{Claim, Claimed},
     call::Subscribed,
     call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
     codec::Codec,
@@ -37,7 +38,7 @@ use crate::{
         config::{MAX_INBOUND_BYTES, MIN_RESERVED_BYTES},
         http2::ReceivedBody,
         protocol::{
-            Inbound, Outbound, Requests, Side,
+            Inbound, Outbound, Requests, Side, claim,
             encoding::{self, Encoding},
             headers::{
                 self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, PRIORITY, priority_name,
@@ -348,6 +349,7 @@ pub(super) struct Head {
     pub(super) limit_bytes: usize,
     sizes: SizeLimits,
     extensions: Extensions,
+    claim: (Claimed, Option<Claim>),
 }
 
 pub(super) enum Refusal {
@@ -410,6 +412,7 @@ impl Head {
             limit_bytes: limit_bytes.min(request_bytes),
             sizes,
             extensions: callers.extensions(uri, block),
+            claim: claim::read(block, known),
         })
     }
 
@@ -422,8 +425,12 @@ impl Head {
             peer,
             sizes: self.sizes,
             extensions: self.extensions,
+            claimed: self.claim.0,
             ..Request::of(self.method, Codec::Protobuf, self.priority, body)
         };
+        if let claim @ Some(_) = self.claim.1 {
+            request.set_claim(claim);
+        }
         if let Some(known) = known {
             // Resolved here rather than by the router, since the method's deadline also limits the time for sending the response.
             request.resolve_to(known);
