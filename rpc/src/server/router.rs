@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 use super::{
     checked::Checked,
     conflicts::Tolerate,
-    lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
+    lookup::{is_plain, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
 use crate::size_limits::SizeLimits;
@@ -100,6 +100,11 @@ impl Router {
         let table = self.table();
         table.by_address.insert(address(descriptor), entry.clone());
         table.by_name.insert(descriptor.name, entry);
+        for method in descriptor.methods {
+            if service_of(method.path) == Some(descriptor.name) {
+                table.methods.entry(method.path).or_insert(method);
+            }
+        }
         self.rebuild()
     }
 
@@ -265,6 +270,9 @@ impl Router {
         let table = self.table();
         if table.by_address.remove(&address(service)).is_some() {
             table.by_name.remove(service.name);
+            table
+                .methods
+                .retain(|path, _| service_of(path) != Some(service.name));
         }
         self.rebuild()
     }
@@ -464,6 +472,8 @@ struct Table {
     by_name: BTreeMap<&'static str, Entry>,
     /// By the address of the descriptor. A call that refers to its method by descriptor is routed without comparing names.
     by_address: BTreeMap<usize, Entry>,
+    /// By their paths, which a gRPC server resolves several times for each call.
+    methods: rustc_hash::FxHashMap<&'static str, &'static MethodDescriptor>,
     /// Paths of the methods with `#[rpc(inline)]`.
     inline: std::collections::BTreeSet<&'static str>,
 }
@@ -546,7 +556,7 @@ impl Dispatch for Services {
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        method_at(self.find(service_of(path)?)?.descriptor, path)
+        self.table.methods.get(path).copied()
     }
 }
 

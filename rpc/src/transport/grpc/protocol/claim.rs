@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use http::{HeaderMap, HeaderValue};
 
-use super::headers::{self, BASE64, SCHEMA};
+use super::headers::{BASE64, SCHEMA};
 use crate::{
     agreement::{Claim, Claimed, Declared},
     call::Request,
@@ -23,13 +23,14 @@ pub(crate) fn write(request: &Request, block: &mut HeaderMap) {
     }
 }
 
-/// Returns the claim in a header block. Claims of the server's own types are not decoded.
+/// Returns the claim in a header block, whose first value is known. Claims of the server's own types are not decoded.
 #[inline]
 pub(crate) fn read(
     block: &HeaderMap,
+    first: Option<&HeaderValue>,
     method: Option<&MethodDescriptor>,
 ) -> (Claimed, Option<Claim>) {
-    match headers::find(block, &SCHEMA) {
+    match first {
         None => (Claimed::Nothing, None),
         Some(value) if method.and_then(usual_header) == Some(value) => (Claimed::Method, None),
         Some(_) => (Claimed::Nothing, read_other(block)),
