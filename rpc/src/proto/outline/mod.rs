@@ -10,6 +10,8 @@ mod model;
 mod rules;
 
 pub(crate) use compare::conflict;
-pub(crate) use encoding::{Encoded, MAX_OUTLINE_BYTES, NAMED_BYTES, identify};
+#[cfg(feature = "grpc")]
+pub(crate) use encoding::NAMED_BYTES;
+pub(crate) use encoding::{Encoded, MAX_OUTLINE_BYTES, identify};
 pub(crate) use model::{Declaration, Form, Member, Name, Numbering, Outline};
 pub use rules::{Cardinality, Change, FieldKind, Nature, ValueKind, type_name};
