@@ -14,7 +14,11 @@ pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
         .all(|(old, new)| old.is_plain() == new.is_plain())
         && old.is_message(&old.result) == new.is_message(&new.result)
         && old.takes_message() == (new.takes_message() && bundle.is_none());
-    if pairs.iter().any(|(old, new)| looks_renamed(old, new)) || replaces_message(old, new) {
+    if pairs.iter().any(|(old, new)| looks_renamed(old, new))
+        || replaces_message(old, new)
+        || looks_nested(old, new)
+        || looks_nested(new, old)
+    {
         "Anything"
     } else if has_same_form
         && !new.is_retyped
@@ -58,6 +62,18 @@ fn replaces_message(old: &Service, new: &Service) -> bool {
         && new.takes_message()
         && before != after
         && !new.declarations[0].members.iter().any(is_bundle)
+}
+
+/// Returns whether one result is a struct that begins with the other result, although no edit has put it there.
+fn looks_nested(inner: &Service, outer: &Service) -> bool {
+    let Type::Declared(index) = outer.result else {
+        return false;
+    };
+    let outer = &outer.declarations[index];
+    let is_inner = |it: &Member| it.data.as_ref() == Some(&inner.result);
+    outer.kind == Kind::Struct
+        && !inner.is_message(&inner.result)
+        && outer.compiled().next().is_some_and(is_inner)
 }
 
 /// Returns each combination of an old and a new member, and whether they have the same number.
