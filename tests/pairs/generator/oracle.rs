@@ -70,7 +70,10 @@ fn looks_nested(inner: &Service, outer: &Service) -> bool {
         return false;
     };
     let outer = &outer.declarations[index];
-    let is_inner = |it: &Member| it.data.as_ref() == Some(&inner.result);
+    // The integer may also have been widened.
+    let is_integer = |it: &Type| matches!(it, Type::Scalar(name) if name.starts_with(['i', 'u']));
+    let is_alike = |it: &Type| *it == inner.result || is_integer(it) && is_integer(&inner.result);
+    let is_inner = |it: &Member| it.data.as_ref().is_some_and(is_alike);
     outer.kind == Kind::Struct
         && !inner.is_message(&inner.result)
         && outer.compiled().next().is_some_and(is_inner)
