@@ -125,7 +125,7 @@ impl<'a> Builder<'a> {
 
     /// Returns the type of a request or a response that is a value instead of a message.
     fn wrapped(&self, index: usize) -> Option<FieldType> {
-        let entry = &self.schema.types()[index];
+        let entry = self.schema.types().get(index)?;
         match entry.body {
             Body::Single(of) => Some(of),
             Body::External { .. } => {
@@ -140,6 +140,8 @@ impl<'a> Builder<'a> {
         let types = self.schema.types();
         match source {
             Source::Proto(name) => self.imported(name),
+            // A handwritten `Message` may describe no type.
+            Source::Rust(index) if index >= types.len() => Declaration::default(),
             Source::Rust(index) => self.of_rust(index, &types[index]),
             Source::Whole(index, argument) => Declaration {
                 form: Form::Struct,
