@@ -207,10 +207,8 @@ async fn the_data_folder_of_the_third_release_opens_completely() {
     assert_eq!(revoked_keys(), revoked);
 }
 
-/// The key and the data of a cluster of one node in maintenance, with its recorded folder and a machine.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_folder_of_the_fourth_release_opens_completely() {
-    let folder = Folder::new("stored-maintenance");
+/// Unpacks the key and the data of a cluster of one node in maintenance, with its recorded folder and a machine.
+fn node_in_maintenance(folder: &Folder) -> std::path::PathBuf {
     let (file, own) = (folder.path().join("node-1.toml"), folder.path().join("1"));
     let key = || {
         let secret = fs::read_to_string(own.join("secret")).unwrap();
@@ -225,19 +223,26 @@ async fn the_data_folder_of_the_fourth_release_opens_completely() {
         let text = text.replace(r#"carry = "grpc""#, r#"carry = "iroh""#);
         fs::write(path, text.replace(&new_key, &key().to_string())).unwrap();
     }
-    let admin = Admin::of(folder.path()).await.unwrap();
-    let (channel, cx) = (|| admin.channels[&1].clone(), Context::background());
+    file
+}
 
-    // The note beside the key reveals that an empty folder is not the recorded one.
-    fs::rename(own.join("data"), own.join("unmounted")).unwrap();
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_note_of_the_fourth_release_reveals_an_empty_folder() {
+    let folder = Folder::new("stored-note");
+    let file = node_in_maintenance(&folder);
+    fs::remove_dir_all(folder.path().join("1/data")).unwrap();
     let node = Node::start(&file).await.unwrap();
-    let refusal = VmsClient::new(channel()).get_hardware("web".into()).await;
-    let refusal = refusal.unwrap_err().to_string();
-    assert!(refusal.contains("has lost its data"), "{refusal}");
+    let admin = Admin::of(folder.path()).await.unwrap();
+    let vms = VmsClient::new(admin.channels[&1].clone());
+    let refusal = vms.get_hardware("web".into()).await.unwrap_err();
+    assert!(refusal.message().contains("has lost its data"), "{refusal}");
     node.shut_down().await;
-    fs::remove_dir_all(own.join("data")).unwrap();
-    fs::rename(own.join("unmounted"), own.join("data")).unwrap();
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_folder_of_the_fourth_release_opens_completely() {
+    let folder = Folder::new("stored-maintenance");
+    let (file, cx) = (node_in_maintenance(&folder), Context::background());
     blixard_node::admin::recover::run(&file, true)
         .await
         .unwrap();
