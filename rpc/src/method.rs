@@ -156,7 +156,7 @@ impl ServiceDescriptor {
         ))
     }
 
-    pub(crate) fn info(&self) -> ServiceInfo {
+    fn info(&self) -> ServiceInfo {
         ServiceInfo {
             name: self.name,
             docs: self.docs,

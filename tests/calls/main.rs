@@ -15,4 +15,3 @@ mod parallel;
 mod peers;
 mod setup;
 mod transports;
-mod versions;

@@ -4,7 +4,6 @@ mod attribute;
 mod errors;
 mod expand;
 mod model;
-mod notes;
 mod parse;
 mod paths;
 mod record;
@@ -18,11 +17,7 @@ use syn::DeriveInput;
 /// Expands the derive on `input`, or reports all mistakes.
 pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
     match parse::message(input) {
-        Ok(message) => {
-            let mut expanded = expand::expand(&message);
-            expanded.extend(crate::serde_attributes::warnings(input));
-            expanded
-        }
+        Ok(message) => expand::expand(&message),
         Err(error) => {
             let error = error.into_compile_error();
             let stub = expand::stub(input);

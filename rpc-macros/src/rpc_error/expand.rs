@@ -9,8 +9,8 @@ use super::{
     parse,
 };
 
-/// Generates the complete expansion of `#[derive(RpcError)]`. `gated` names the members with `#[cfg]`.
-pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
+/// Generates the complete expansion of `#[derive(RpcError)]`.
+pub(super) fn rpc_error(error: &RpcError) -> TokenStream {
     let RpcError {
         ident,
         other_statuses,
@@ -32,7 +32,7 @@ pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenS
             }
         }
     } else {
-        conversions(error, gated)
+        conversions(error)
     };
     // Deprecated variants are still sent.
     let deprecated = error.variants.iter().any(|variant| {
@@ -50,7 +50,7 @@ pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenS
     }
 }
 
-fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
+fn conversions(error: &RpcError) -> TokenStream {
     let RpcError {
         ident,
         attrs,
@@ -98,16 +98,14 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
     });
     let from_detail = variants.iter().map(|variant| {
         let Variant {
-            cfgs, ident: name, code, ..
+            cfgs, ident: name, ..
         } = variant;
         let (from, to) = (detail_data(variant), enum_data(variant));
-        // A status with another code comes from another enum with the same name.
-        quote!(#(#cfgs)* (__rpc::Code::#code, __rpc::Option::Some(#detail::#name #from)) => Self::#name #to)
+        quote!(#(#cfgs)* __rpc::Option::Some(#detail::#name #from) => Self::#name #to)
     });
     quote! {
         #[::blixard_rpc::message]
         #[proto_name(#proto_name)]
-        #gated
         #(#attrs)*
         enum #detail {
             #(#declared),*
@@ -123,16 +121,16 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
                 let text = #text;
                 let (code, detail) = match error {
                     #(#to_detail,)*
-                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(status, #type_url),
+                    #ident::#other_statuses(status) => return status,
                 };
                 __rpc::with_detail(Self::new(code, text), #type_url, &detail)
             }
         }
         impl ::core::convert::From<__rpc::Status> for #ident {
             fn from(status: __rpc::Status) -> Self {
-                match (status.code(), __rpc::detail::<#detail>(&status, #type_url)) {
+                match __rpc::detail(&status, #type_url) {
                     #(#from_detail,)*
-                    _ => Self::#other_statuses(status),
+                    __rpc::Option::None => Self::#other_statuses(status),
                 }
             }
         }

@@ -96,7 +96,6 @@ fn carried(attrs: &[Attribute]) -> Vec<Attribute> {
                 "tag",
                 "convert",
                 "prost",
-                "not_sent",
                 "cfg",
                 "reserved",
                 "deprecated",

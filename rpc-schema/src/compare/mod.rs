@@ -5,6 +5,7 @@ mod enumeration;
 mod field;
 mod index;
 mod message;
+mod scalar;
 mod service;
 mod sides;
 #[cfg(test)]

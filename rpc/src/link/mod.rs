@@ -62,7 +62,4 @@ pub(crate) use silence::MAX_SILENCE;
 pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
-pub use {
-    crate::agreement::{judge_outline, outline_of},
-    replay::{Replay, replay},
-};
+pub use replay::{Replay, replay};

@@ -17,12 +17,10 @@ use super::{
 };
 use crate::{
     admission::Places,
-    agreement::Claimed,
     call::{Method, Request},
     code::Code,
     connection::{Destination, Lifecycle, Phase},
     dispatch::{Refused, Silent},
-    link::services::Greeting,
     link::{
         budget::Budget,
         io::{Broken, CloseCode, Link, REFUSED_CODE, UNKNOWN_PEER_CODE},
@@ -35,7 +33,7 @@ use crate::{
     platform::Padded,
     platform::lock,
     status::{OneLine, Result, Status},
-    wire::{MethodRef, RequestHead, WireError},
+    wire::{Hello, MethodRef, RequestHead, WireError},
 };
 use crate::{
     platform::{Instant, timeout},
@@ -150,22 +148,15 @@ impl<L: Link> State<L> {
         let timeout = request
             .deadline
             .map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let shared = match (&request.method, self.services.get()) {
+        let method = match (&request.method, self.services.get()) {
             (Method::Known(method), Some(services)) => services.method_ref(method),
-            _ => None,
+            (method, _) => MethodRef::Path(method.path()),
         };
-        let method = shared.unwrap_or_else(|| MethodRef::Path(request.method.path()));
         RequestHead::encode(method, timeout, request.priority, &request.metadata, out);
-        // The hello has shown that the server has the types of a shared method.
-        if (shared.is_none() || request.claimed == Claimed::Other)
-            && let Some(claim) = request.claim()
-        {
-            RequestHead::put_claim(&claim.0, out);
-        }
     }
 
     /// Handles a hello of the server: the first one, or a later one that announces a shutdown.
-    pub(super) fn on_hello(&self, Greeting { hello, ids }: Greeting) {
+    pub(super) fn on_hello(&self, hello: Hello) {
         if hello.draining {
             self.lifecycle
                 .enter(Phase::Draining(self.draining_status()));
@@ -173,7 +164,7 @@ impl<L: Link> State<L> {
         let max_calls = hello.max_calls.clamp(1, 1 << 20) as usize;
         if self
             .services
-            .set(RemoteServices::new(hello.services, ids))
+            .set(RemoteServices::new(hello.services))
             .is_ok()
         {
             self.places.set_limit(max_calls);

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::{
     dispatch::Dispatch,
-    link::services::Greeting,
     link::{
         budget::Peaks,
         drain::{Drain, drain_begins},
@@ -25,7 +24,7 @@ use crate::{
     },
     platform::{Instant, JoinSet, sleep, sleep_until},
     status::OneLine,
-    wire::{FrameType, Header, WireError},
+    wire::{FrameType, Header, Hello, WireError},
 };
 
 /// Serves one connection until the peer closes it, or until `drain` signals a shutdown and the calls in flight have ended.
@@ -262,12 +261,12 @@ async fn serve_stream<L: Link, D: Dispatch>(
                 return Box::pin(call).await;
             }
             FrameType::Ping => {
-                let hello = Greeting::decode(&payload);
+                let hello = Hello::decode(&payload);
                 // The payload refers to a received packet, which would stay in memory for as long as the lane.
                 drop(payload);
                 match hello {
                     Ok(hello) => {
-                        let priority = hello.hello.priority;
+                        let priority = hello.priority;
                         state.on_first_frame(Some(hello));
                         return lane::serve(state, send, reader, header.id, priority).await;
                     }
