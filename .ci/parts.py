@@ -27,7 +27,7 @@ SKIPPED = 77
 MUTANT = "target/mutant.patch"
 # Variables that shorten a check, or make it accept any result.
 WEAKENING = [
-    *("NETWORK_TESTS", "RAFT_FAULTS", "RAFT_ROUNDS", "SCHEDULE_SEEDS", "SEEDS"),
+    *("NETWORK_TESTS", "PAIRS", "RAFT_FAULTS", "RAFT_ROUNDS", "SCHEDULE_SEEDS", "SEEDS"),
     *("TRYBUILD", "UPDATE_COUNTS", "UPDATE_PROTO", "UPDATE_SNAPSHOTS"),
 ]
 # The queue that runs after all others, and the beginning of the names of queues with low priority.

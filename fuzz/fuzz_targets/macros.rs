@@ -9,10 +9,12 @@ extern crate proc_macro;
 mod included {
     pub mod attr;
     pub mod errors;
+    pub mod gated;
     pub mod message;
     pub mod name;
     pub mod rpc_error;
     pub mod runtime;
+    pub mod serde_attributes;
     pub mod service;
     pub mod source;
     pub mod span;

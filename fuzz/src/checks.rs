@@ -15,7 +15,10 @@ use blixard_rpc::{
 };
 use bytes::{Bytes, BytesMut};
 
-use super::types::{Choice, Lists, Tree, Wide};
+use super::types::{Choice, Lists, ShapesService, Tree, Wide};
+
+/// Maximum memory for decoding an outline twice and comparing it.
+const MAX_OUTLINE_MEMORY_BYTES: u64 = 4 << 20;
 
 /// Maximum memory for decoding the heads of a frame: a small multiple of the maximum size of a head.
 const MAX_HEAD_MEMORY_BYTES: u64 = 8 * MAX_HEAD_BYTES as u64;
@@ -80,6 +83,19 @@ pub fn hello(data: &[u8]) {
         }
         assert_eq!(written(|out| back.encode(out)), sent);
     });
+}
+
+/// Checks the outline that a client sends, and its comparison with those of a server.
+pub fn outline(data: &[u8]) {
+    for method in ShapesService::descriptor().methods {
+        let info = allocation_counter::measure(|| {
+            for conflict in link::judge_outline(data, method) {
+                assert!(conflict.len() < 2048, "{conflict}");
+                assert!(!conflict.contains(char::is_control), "{conflict:?}");
+            }
+        });
+        assert!(info.bytes_max <= MAX_OUTLINE_MEMORY_BYTES, "{info:?}");
+    }
 }
 
 /// Checks a message in postcard.

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use blixard_rpc::{
     Message, Metadata, Priority, Status,
     codec::Codec,
+    link,
     method::Fingerprint,
     status::Detail,
     wire::{
@@ -16,7 +17,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{
     grpc_seeds,
-    types::{Choice, Color, Leaf, Lists, Nothing, Tree, Wide},
+    types::{Choice, Color, Leaf, Lists, Nothing, ShapesService, Tree, Wide},
 };
 
 /// Returns all seeds: target, name and input.
@@ -38,6 +39,18 @@ pub fn all() -> Vec<(&'static str, String, Vec<u8>)> {
     add("hello", "client", hello(0).to_vec());
     add("hello", "server", hello(3).to_vec());
     add("hello", "many-services", hello(513).to_vec());
+    for method in ShapesService::descriptor().methods {
+        add("outline", method.name(), link::outline_of(method));
+    }
+    add(
+        "outline",
+        "empty-types",
+        [
+            &[0x80, 0x14, 0, 0, 0][..],
+            &[1, 0, 0, 0, 0, 0, 0].repeat(2560),
+        ]
+        .concat(),
+    );
     for (name, stream) in streams() {
         for cut in [0, 2, 5, 7, 13] {
             add("frame", &format!("{name}-{cut}"), with(cut, &stream));

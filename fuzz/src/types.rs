@@ -5,8 +5,19 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use blixard_rpc::message;
+use blixard_rpc::{Result, iroh_service, message};
 use bytes::Bytes;
+
+/// Service with whose methods the outlines are compared.
+#[iroh_service]
+pub trait Shapes {
+    /// Has every kind of field.
+    async fn wide(&self, wide: Wide) -> Result<Lists>;
+    /// Has recursive types.
+    async fn tree(&self, tree: Tree, color: Color) -> Result<Choice>;
+    /// Has values without a message of their own.
+    async fn single(&self, name: String) -> Result<Vec<Leaf>>;
+}
 
 /// Message with a field of every type.
 #[message]

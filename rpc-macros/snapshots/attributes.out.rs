@@ -86,12 +86,12 @@ const _: () = {
             __rpc::unary::<
                 AttributesOneTaggedRequest,
                 (),
-            >("/demo.v1.Everything/OneTagged"),
+            >("/demo.v1.Everything/OneTagged")
+                .with_response(__rpc::of!((), blixard_rpc::Result < () >)),
         ],
     );
     impl __of_Attributes::AttributesService {
         ///Returns the static description of the service: its names, messages and settings.
-        #[must_use]
         pub(crate) fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }

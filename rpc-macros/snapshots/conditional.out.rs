@@ -43,16 +43,18 @@ const _: () = {
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
         __of_Conditional::ConditionalService::descriptor,
         [
-            __rpc::unary::<(), ()>("/Conditional/First"),
+            __rpc::unary::<(), ()>("/Conditional/First")
+                .with_response(__rpc::of!((), Result < () >)),
             #[cfg(feature = "extra")]
             #[cfg(unix)]
-            __rpc::unary::<ConditionalExtraRequest, u32>("/Conditional/Extra"),
-            __rpc::unary::<(), ()>("/Conditional/Last"),
+            __rpc::unary::<ConditionalExtraRequest, u32>("/Conditional/Extra")
+                .with_response(__rpc::of!(u32, Result < u32 >)),
+            __rpc::unary::<(), ()>("/Conditional/Last")
+                .with_response(__rpc::of!((), Result < () >)),
         ],
     );
     impl __of_Conditional::ConditionalService {
         ///Returns the static description of the service: its names, messages and settings.
-        #[must_use]
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }

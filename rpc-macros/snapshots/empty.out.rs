@@ -17,7 +17,6 @@ const _: () = {
     );
     impl __of_Empty::EmptyService {
         ///Returns the static description of the service: its names, messages and settings.
-        #[must_use]
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }

@@ -30,7 +30,11 @@ const _: () = {
                     (__rpc::Code::FailedPrecondition, __BankErrorDetail::Broke(value))
                 }
                 BankError::Closed => (__rpc::Code::Unknown, __BankErrorDetail::Closed {}),
-                BankError::Other(status) => return status,
+                BankError::Other(status) => {
+                    return __rpc::other_status::<
+                        __BankErrorDetail,
+                    >(status, "type.googleapis.com/bank.v1.BankErrorDetail");
+                }
             };
             __rpc::with_detail(
                 Self::new(code, text),
@@ -41,15 +45,25 @@ const _: () = {
     }
     impl ::core::convert::From<__rpc::Status> for BankError {
         fn from(status: __rpc::Status) -> Self {
-            match __rpc::detail(&status, "type.googleapis.com/bank.v1.BankErrorDetail") {
-                __rpc::Option::Some(__BankErrorDetail::NoAccount { id }) => {
-                    Self::NoAccount { id }
-                }
-                __rpc::Option::Some(__BankErrorDetail::Broke(value)) => {
-                    Self::Broke(value)
-                }
-                __rpc::Option::Some(__BankErrorDetail::Closed {}) => Self::Closed,
-                __rpc::Option::None => Self::Other(status),
+            match (
+                status.code(),
+                __rpc::detail::<
+                    __BankErrorDetail,
+                >(&status, "type.googleapis.com/bank.v1.BankErrorDetail"),
+            ) {
+                (
+                    __rpc::Code::NotFound,
+                    __rpc::Option::Some(__BankErrorDetail::NoAccount { id }),
+                ) => Self::NoAccount { id },
+                (
+                    __rpc::Code::FailedPrecondition,
+                    __rpc::Option::Some(__BankErrorDetail::Broke(value)),
+                ) => Self::Broke(value),
+                (
+                    __rpc::Code::Unknown,
+                    __rpc::Option::Some(__BankErrorDetail::Closed {}),
+                ) => Self::Closed,
+                _ => Self::Other(status),
             }
         }
     }

@@ -24,6 +24,7 @@ const _: () = {
                 ),
             )
             .reserved(&[(2, 2), (5, 7)], &["note"]);
+        const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(0, 3)];
     }
     impl __rpc::record::Record<0> for OrderV1 {
         const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
@@ -104,6 +105,7 @@ const _: () = {
             )
             .reserved(&[(1, 1), (-5, -3)], &["STATE_PAID"])
             .deprecated();
+        const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(0, 2)];
         fn number(&self) -> i32 {
             match self {
                 Self::Open => 0,
@@ -236,6 +238,7 @@ const _: () = {
                 unknown: __rpc::Option::None,
             },
         );
+        const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(1, 2)];
         fn put_fields(&self, out: &mut __rpc::BytesMut) {
             match self {
                 Self::Moved { .. } => {

@@ -61,14 +61,18 @@ const _: () = {
         __of_Greeter::GreeterService::descriptor,
         [
             __rpc::unary::<GreeterGreetRequest, Greeting>("/demo.v1.Greeter/Greet")
-                .with_docs("Greets one person."),
+                .with_docs("Greets one person.")
+                .with_response(__rpc::of!(Greeting, Result < Greeting >)),
             __rpc::server_streaming::<String, Greeting>("/demo.v1.Greeter/Follow")
                 .with_docs("Greets again and again.")
-                .with_argument("name", ""),
+                .with_argument("name", "")
+                .with_response(__rpc::of!(Greeting, Result < Streaming < Greeting > >)),
             __rpc::client_streaming::<String, u64>("/demo.v1.Greeter/Collect")
-                .with_docs("Counts names."),
+                .with_docs("Counts names.")
+                .with_response(__rpc::of!(u64, Result < u64 >)),
             __rpc::bidirectional::<Line, Line>("/demo.v1.Greeter/Chat")
-                .with_docs("Talks."),
+                .with_docs("Talks.")
+                .with_response(__rpc::of!(Line, Result < Streaming < Line > >)),
             __rpc::oneway::<Event>("/demo.v1.Greeter/Note")
                 .with_docs("Takes a note.")
                 .with_argument("event", ""),
@@ -76,7 +80,6 @@ const _: () = {
     );
     impl __of_Greeter::GreeterService {
         ///Returns the static description of the service: its names, messages and settings.
-        #[must_use]
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
         }

@@ -29,6 +29,7 @@ const _: () = {
                 ],
             ),
         );
+        const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(0, 4)];
     }
     impl __rpc::record::Record<0> for Greeting {
         const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
@@ -123,6 +124,7 @@ const _: () = {
                 unknown: 2usize,
             },
         );
+        const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(0, 4)];
         fn number(&self) -> i32 {
             match self {
                 Self::Red => 0,
@@ -260,6 +262,7 @@ const _: () = {
                 unknown: __rpc::Option::Some(3usize),
             },
         );
+        const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(0, 7)];
         fn put_fields(&self, out: &mut __rpc::BytesMut) {
             match self {
                 Self::Started => <() as __rpc::Value>::put_always(&(), 1, out),

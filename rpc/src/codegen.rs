@@ -18,13 +18,16 @@ pub use prost;
 pub use serde;
 
 pub use crate::{
+    __response_of as of,
     call::{Codec, Context, Fallible, IsContext, Request, Response, Streaming, fails_with},
     client::{CallOptions, Client},
     code::Code,
     describe::{
         bidirectional, client_streaming, methods, oneway, server_streaming, service, unary,
     },
-    detail::{Detailed, ErrorOf, NoDetail, detail, text, with_detail},
+    detail::{
+        Detailed, ErrorOf, ErrorsOf, NoDetail, detail, other_status, text, with_detail, with_errors,
+    },
     dispatch::{Channel, Dispatch},
     message::{
         FieldPick, Message, Pick, Whole, decode, decode_single, describe_single, encode,
@@ -32,9 +35,9 @@ pub use crate::{
     },
     method::{Fingerprint, MethodDescriptor, Priority, ServiceDescriptor, Shape},
     proto::{
-        self, DecodeError, Field, FieldInfo, FieldType, Fields, Input, Key, NumberInfo, Numbered,
-        Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo, VariantPayload,
-        WireType, convert,
+        self, DecodeError, Field, FieldInfo, FieldType, Fields, Input, Key, Note, NumberInfo,
+        Numbered, Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo,
+        VariantPayload, WireType, convert,
         field::{self, describe as describe_value, put_nested},
         prost_field, record, serial,
     },
@@ -125,11 +128,13 @@ macro_rules! __enumeration {
 
             #[inline]
             fn is_default(&self) -> $crate::codegen::bool {
+                $crate::codegen::proto::check_number(self);
                 $crate::codegen::Numbered::number(self) == 0
             }
 
             #[inline]
             fn put(&self, out: &mut $crate::codegen::BytesMut) {
+                $crate::codegen::proto::check_number(self);
                 $crate::codegen::Value::put(&$crate::codegen::Numbered::number(self), out);
             }
 
@@ -149,7 +154,7 @@ macro_rules! __enumeration {
                 $crate::codegen::Result::Ok($crate::codegen::Numbered::from_number(0))
             }
 
-            $crate::__value_by_serde!(Numbered);
+            $crate::__value_by_serde!(Numbered, check_number);
         }
 
         $crate::__single!($type);
@@ -298,14 +303,36 @@ macro_rules! __single {
     };
 }
 
+/// Describes the response of a method, together with the errors in its return type.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __response_of {
+    ($response:ty, $output:ty) => {
+        |schema| {
+            use $crate::codegen::NoDetail as _;
+            $crate::codegen::with_errors(
+                schema,
+                <$response as $crate::codegen::Message>::describe,
+                [
+                    $crate::codegen::ErrorsOf::<$output>::DETAIL,
+                    $crate::codegen::ErrorsOf::<$output>::OF_ITEMS,
+                ],
+            )
+        }
+    };
+}
+
 /// Generates the methods of `Value` for serde and the schema.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __value_by_serde {
-    ($kind:ident) => {
+    ($kind:ident $(, $check:ident)?) => {
         #[inline]
         fn value_type(schema: &mut $crate::codegen::Schema) -> $crate::codegen::ValueType {
-            schema.declare::<Self>(<Self as $crate::codegen::$kind>::INFO)
+            schema.declare_with::<Self>(
+                <Self as $crate::codegen::$kind>::INFO,
+                <Self as $crate::codegen::$kind>::NOTES,
+            )
         }
 
         #[inline]
@@ -313,6 +340,7 @@ macro_rules! __value_by_serde {
             &self,
             serializer: S,
         ) -> $crate::codegen::Result<S::Ok, S::Error> {
+            $($crate::codegen::proto::$check(self);)?
             $crate::codegen::serial::Serial::write(self, serializer)
         }
 

@@ -140,6 +140,14 @@ impl MethodDescriptor {
         self
     }
 
+    /// Replaces the description of the response.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_response(mut self, describe: crate::proto::Describe) -> Self {
+        self.response = describe;
+        self
+    }
+
     /// Marks the method as `#[deprecated]`.
     #[doc(hidden)]
     #[must_use]

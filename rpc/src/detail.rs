@@ -1,14 +1,15 @@
 //! Typed details of a status, for `#[derive(RpcError)]`. Details are always encoded as protobuf, whatever codec the call has.
 
-use std::{fmt::Display, marker::PhantomData};
+use std::{any::TypeId, fmt::Display, marker::PhantomData};
 
 use bytes::BytesMut;
 
 use crate::{
+    call::Streaming,
     codec::Codec,
     message::Message,
     method::ErrorDetail,
-    proto::Schema,
+    proto::{Describe, Schema},
     status::{Detail, Status},
 };
 
@@ -38,9 +39,40 @@ impl<E: Detailed> ErrorOf<E> {
 pub trait NoDetail {
     /// No detail.
     const DETAIL: Option<ErrorDetail> = None;
+    /// No detail.
+    const OF_ITEMS: Option<ErrorDetail> = None;
 }
 
 impl<E> NoDetail for ErrorOf<E> {}
+
+/// Selects the details of the return type `R` of a method, like [`ErrorOf`]. It also sees through aliases.
+#[derive(Debug)]
+pub struct ErrorsOf<R>(PhantomData<R>);
+
+impl<T, E: Detailed> ErrorsOf<Result<T, E>> {
+    /// The detail of the call's error.
+    pub const DETAIL: Option<ErrorDetail> = ErrorOf::<E>::DETAIL;
+}
+
+impl<T, E, E2: Detailed> ErrorsOf<Result<Streaming<T, E2>, E>> {
+    /// The detail of the error that ends the stream.
+    pub const OF_ITEMS: Option<ErrorDetail> = ErrorOf::<E2>::DETAIL;
+}
+
+impl<R> NoDetail for ErrorsOf<R> {}
+
+/// Describes a response, and names the errors that `MethodDescriptor::error` lacks. That struct cannot get another field.
+pub fn with_errors(
+    schema: &mut Schema,
+    response: Describe,
+    errors: [Option<ErrorDetail>; 2],
+) -> String {
+    let errors = errors.into_iter().flatten();
+    schema
+        .errors
+        .extend(errors.map(|it| (it.package, it.describe)));
+    response(schema)
+}
 
 /// Returns the text of `error`, for the message of its status.
 #[must_use]
@@ -53,21 +85,46 @@ pub fn text(error: &impl Display) -> String {
 pub fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T) -> Status {
     let mut value = BytesMut::new();
     match detail.encode(Codec::Protobuf, &mut value) {
-        Ok(()) => status.with_detail(Detail {
-            type_url: type_url.to_owned(),
-            value: value.freeze(),
-        }),
+        Ok(()) => status
+            .with_detail(Detail {
+                type_url: type_url.to_owned(),
+                value: value.freeze(),
+            })
+            .with_detail_type(TypeId::of::<T>()),
         Err(_) => status,
     }
 }
 
-/// Returns the detail with this type. Returns `None` if the status has no such detail, or if a newer version of the type wrote a detail
-/// that this version cannot decode.
+/// Returns the detail with this type. Returns `None` if the status has no such detail, if another type with the same name wrote the detail,
+/// or if a newer version of the type wrote a detail that this version cannot decode.
 #[must_use]
 pub fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
+    if status
+        .detail_type()
+        .is_some_and(|it| it != TypeId::of::<T>())
+    {
+        return None;
+    }
     let detail = status
         .details()
         .iter()
         .find(|detail| detail.type_url == type_url)?;
     T::decode(Codec::Protobuf, detail.value.clone()).ok()
+}
+
+/// Returns the status in the `#[rpc(status)]` variant of the error whose detail is `T`. Removes a detail of another type with the same name,
+/// which the receiver would take for one of the other variants.
+#[must_use]
+pub fn other_status<T: Message>(status: Status, type_url: &str) -> Status {
+    let has_detail = status.details().iter().any(|it| it.type_url == type_url);
+    let is_foreign = match status.detail_type() {
+        Some(of) => of != TypeId::of::<T>(),
+        // The status of another call is passed on. A variant that only newer peers know keeps its detail.
+        None => detail::<T>(&status, type_url).is_some(),
+    };
+    if has_detail && is_foreign {
+        status.without_detail(type_url)
+    } else {
+        status
+    }
 }

@@ -180,7 +180,9 @@ pub mod wire;
     allow(unused, unreachable_pub, reason = "each transport uses a part")
 )]
 mod admission;
+mod agreement;
 mod connection;
+mod registry;
 mod relay;
 mod size_limits;
 mod text;

@@ -156,7 +156,7 @@ impl ServiceDescriptor {
         ))
     }
 
-    fn info(&self) -> ServiceInfo {
+    pub(crate) fn info(&self) -> ServiceInfo {
         ServiceInfo {
             name: self.name,
             docs: self.docs,

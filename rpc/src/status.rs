@@ -1,6 +1,6 @@
 //! [`Status`]: the error of a failed call, on every transport. [`OneLine`]: formats text of a peer on one line, for logs.
 
-use std::{error::Error as StdError, fmt, sync::Arc};
+use std::{any::TypeId, error::Error as StdError, fmt, sync::Arc};
 
 use bytes::Bytes;
 
@@ -32,6 +32,8 @@ struct Inner {
     wrong_codec: bool,
     /// Whether the message says in plain words what the source says.
     explains_source: bool,
+    /// The Rust type of the typed detail, until the status leaves its handler.
+    detail_type: Option<TypeId>,
 }
 
 /// Whether a handler has seen the call.
@@ -119,6 +121,7 @@ impl Status {
             accepted: Accepted::Maybe,
             wrong_codec: false,
             explains_source: false,
+            detail_type: None,
         }))
     }
 
@@ -225,6 +228,8 @@ impl Status {
     pub(crate) fn of_handler(mut self) -> Self {
         self.0.accepted = Accepted::Maybe;
         self.0.wrong_codec = false;
+        // The caller may have another version of the type, also in this process.
+        self.0.detail_type = None;
         self
     }
 
@@ -232,6 +237,23 @@ impl Status {
     #[must_use]
     pub(crate) fn with_accepted(mut self) -> Self {
         self.0.accepted = Accepted::Maybe;
+        self
+    }
+
+    /// Returns the Rust type that has written the typed detail, if that has happened in this process.
+    pub(crate) fn detail_type(&self) -> Option<TypeId> {
+        self.0.detail_type
+    }
+
+    pub(crate) fn with_detail_type(mut self, of: TypeId) -> Self {
+        self.0.detail_type = Some(of);
+        self
+    }
+
+    /// Removes the details of this type.
+    pub(crate) fn without_detail(mut self, type_url: &str) -> Self {
+        self.0.details.retain(|it| it.type_url != type_url);
+        self.0.raw_details = None;
         self
     }
 
@@ -291,6 +313,7 @@ impl fmt::Debug for Status {
             accepted: _,
             wrong_codec: _,
             explains_source: _,
+            detail_type: _,
         } = &*self.0;
         let mut out = f.debug_struct("Status");
         out.field("code", code).field("message", message);

@@ -15,3 +15,4 @@ mod parallel;
 mod peers;
 mod setup;
 mod transports;
+mod versions;

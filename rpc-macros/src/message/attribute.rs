@@ -112,10 +112,12 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
     let is_deprecated = attrs.any(|attr| attr.path().is_ident("deprecated"));
     let allow = is_deprecated.then(|| quote!(#[allow(deprecated)]));
     let serde = (!has_serde).then(|| quote!(::blixard_rpc::__serde!(#ident);));
+    let gated = crate::gated::list(&input);
     let input = with_empty_generics(&input);
     quote! {
         #[derive(::blixard_rpc::Message)]
         #[message_runtime(crate = ::blixard_rpc)]
+        #gated
         #input
         #allow
         const _: () = {

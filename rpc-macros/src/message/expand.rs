@@ -6,6 +6,7 @@ use syn::{DeriveInput, Ident, Type};
 
 use super::{
     model::{Field, Kind, Message, Number, Payload, Reserved, Variant, name, snake, value_name},
+    notes::notes,
     paths::{field_function, trait_function},
     record::record,
     serial::serial,
@@ -42,7 +43,7 @@ fn expand_struct(message: &Message, fields: &[Field]) -> TokenStream {
         let fields = field_infos(fields);
         quote!(Message(&[#fields]))
     });
-    let record = record(ident, None, fields);
+    let (record, notes) = (record(ident, None, fields), notes(message));
     let is_unit = message
         .is_unit
         .then(|| quote! { const IS_UNIT: bool = true; });
@@ -52,6 +53,7 @@ fn expand_struct(message: &Message, fields: &[Field]) -> TokenStream {
 
             impl __rpc::Struct for #ident {
                 const INFO: &'static __rpc::TypeInfo = #info;
+                #notes
                 #is_unit
             }
 
@@ -144,13 +146,14 @@ fn expand_oneof(
             quote!(__rpc::Result::Err(__rpc::DecodeError::unset(#type_name)))
         }
     };
-    let serial = serial(message);
+    let (serial, notes) = (serial(message), notes(message));
     quote! {
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
 
             impl __rpc::Fields for #ident {
                 const INFO: &'static __rpc::TypeInfo = #info;
+                #notes
 
                 fn put_fields(&self, out: &mut __rpc::BytesMut) {
                     match self {
@@ -205,13 +208,14 @@ fn expand_enum(
         .iter()
         .map(|number| Literal::i32_unsuffixed(number.number))
         .collect();
-    let serial = serial(message);
+    let (serial, notes) = (serial(message), notes(message));
     quote! {
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
 
             impl __rpc::Numbered for #ident {
                 const INFO: &'static __rpc::TypeInfo = #info;
+                #notes
 
                 fn number(&self) -> i32 {
                     match self {
@@ -273,7 +277,7 @@ fn deprecated(is: bool) -> Option<TokenStream> {
 }
 
 fn field_infos(fields: &[Field]) -> TokenStream {
-    let infos = fields.iter().map(|field| {
+    let infos = fields.iter().filter(|it| it.is_sent).map(|field| {
         let name = name(&field.ident);
         let docs = &field.docs;
         let tag = Literal::u32_unsuffixed(field.tag);

@@ -4,6 +4,7 @@ mod attribute;
 mod errors;
 mod expand;
 mod model;
+mod notes;
 mod parse;
 mod paths;
 mod record;
@@ -17,7 +18,11 @@ use syn::DeriveInput;
 /// Expands the derive on `input`, or reports all mistakes.
 pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
     match parse::message(input) {
-        Ok(message) => expand::expand(&message),
+        Ok(message) => {
+            let mut expanded = expand::expand(&message);
+            expanded.extend(crate::serde_attributes::warnings(input));
+            expanded
+        }
         Err(error) => {
             let error = error.into_compile_error();
             let stub = expand::stub(input);

@@ -1,7 +1,7 @@
 //! Model of a valid message. The model cannot represent invalid input.
 
 use proc_macro2::TokenStream;
-use syn::{Ident, Type};
+use syn::{Ident, Path, Type};
 
 /// Struct or enum with `#[message]`.
 pub(super) struct Message {
@@ -15,6 +15,8 @@ pub(super) struct Message {
     pub(super) deprecated: bool,
     /// Whether the type is a struct without braces.
     pub(super) is_unit: bool,
+    /// Members that `#[cfg]` may have removed: names of fields or variants, and `Variant::field`.
+    pub(super) gated: Vec<Path>,
     pub(super) kind: Kind,
 }
 
@@ -78,9 +80,13 @@ pub(super) struct Field {
     pub(super) ident: Ident,
     pub(super) docs: String,
     pub(super) tag: u32,
+    /// Whether the source states the tag.
+    pub(super) is_chosen: bool,
     pub(super) ty: Type,
     /// Trait that sends the field, below the runtime's module.
     pub(super) by: TokenStream,
+    /// `false` with `#[not_sent]`.
+    pub(super) is_sent: bool,
     pub(super) deprecated: bool,
 }
 
@@ -89,6 +95,8 @@ pub(super) struct Variant {
     pub(super) ident: Ident,
     pub(super) docs: String,
     pub(super) tag: u32,
+    /// Whether the source states the tag.
+    pub(super) is_chosen: bool,
     pub(super) payload: Payload,
     pub(super) deprecated: bool,
 }
@@ -111,6 +119,8 @@ pub(super) struct Number {
     pub(super) ident: Ident,
     pub(super) docs: String,
     pub(super) number: i32,
+    /// Whether the source states the number.
+    pub(super) is_chosen: bool,
     pub(super) deprecated: bool,
 }
 

@@ -9,10 +9,11 @@ use crate::span::at;
 
 /// Generates a pattern that binds the fields of a struct or variant to `f0`, `f1` and so on. These names cannot conflict with names of
 /// fields.
-pub(super) fn pattern(path: &TokenStream, fields: &[Field]) -> TokenStream {
+pub(super) fn pattern(path: &TokenStream, fields: &[&Field], unsent: &[&Field]) -> TokenStream {
+    let unsent = unsent.iter().map(|field| &field.ident);
     let idents = fields.iter().map(|field| &field.ident);
     let slots = slots(fields);
-    quote!(#path { #(#idents: #slots),* })
+    quote!(#path { #(#unsent: _,)* #(#idents: #slots),* })
 }
 
 /// Returns the path `<ty as by>::method`. All tokens have the span of the type, so the compiler
@@ -24,7 +25,7 @@ pub(super) fn trait_function(ty: &Type, by: &TokenStream, method: &str) -> Token
     quote_spanned!(span=> <#ty as __rpc::#by>::#method)
 }
 
-pub(super) fn slots(fields: &[Field]) -> Vec<Ident> {
+pub(super) fn slots(fields: &[&Field]) -> Vec<Ident> {
     (0..fields.len()).map(|at| format_ident!("f{at}")).collect()
 }
 

@@ -1,8 +1,8 @@
 //! Generates the code that reads and writes the fields of a struct or of a variant, for all formats.
 
 use proc_macro2::{Literal, TokenStream};
-use quote::quote;
-use syn::{Ident, Index};
+use quote::{quote, quote_spanned};
+use syn::{Ident, Index, spanned::Spanned};
 
 use super::{
     model::{Field, name},
@@ -15,15 +15,17 @@ pub(super) fn record(
     variant: Option<(u32, &Ident)>,
     fields: &[Field],
 ) -> TokenStream {
+    let (fields, unsent): (Vec<_>, Vec<_>) = fields.iter().partition(|it| it.is_sent);
+    let (fields, unsent) = (&fields[..], &unsent[..]);
     let (number, path) = match variant {
         Some((tag, variant)) => (tag, quote!(Self::#variant)),
         None => (0, quote!(Self)),
     };
     let (number, type_name) = (Literal::u32_unsuffixed(number), name(ident));
     let names = fields.iter().map(|it| name(&it.ident));
-    let tags = fields.iter().map(tag);
+    let tags = fields.iter().copied().map(tag);
     let emit = if variant.is_some() {
-        let (pattern, slots) = (pattern(&path, fields), slots(fields));
+        let (pattern, slots) = (pattern(&path, fields, unsent), slots(fields));
         let emit = emit(fields, slots.iter().map(|it| quote!(#it)));
         // `Some` keeps the pattern refutable if the enum has only one variant.
         quote!(if let __rpc::Some(#pattern) = __rpc::Some(self) { #emit })
@@ -31,7 +33,7 @@ pub(super) fn record(
         let idents = fields.iter().map(|it| &it.ident);
         emit(fields, idents.map(|it| quote!(&self.#it)))
     };
-    let assemble = assemble(&path, fields);
+    let assemble = assemble(&path, fields, unsent);
     quote! {
         impl __rpc::record::Record<#number> for #ident {
             const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
@@ -55,7 +57,7 @@ pub(super) fn record(
     }
 }
 
-fn emit(fields: &[Field], values: impl Iterator<Item = TokenStream>) -> TokenStream {
+fn emit(fields: &[&Field], values: impl Iterator<Item = TokenStream>) -> TokenStream {
     let calls = fields.iter().zip(values).map(|(field, value)| {
         let (emit, tag) = (field_function(field, "emit_field"), tag(field));
         (field.tag, quote!(#emit(#value, #tag, __sink);))
@@ -70,13 +72,20 @@ fn emit(fields: &[Field], values: impl Iterator<Item = TokenStream>) -> TokenStr
     quote!(if __S::BY_TAG { #(#sorted)* } else { #declared })
 }
 
-fn assemble(path: &TokenStream, fields: &[Field]) -> TokenStream {
+fn assemble(path: &TokenStream, fields: &[&Field], unsent: &[&Field]) -> TokenStream {
     let idents: Vec<_> = fields.iter().map(|it| &it.ident).collect();
     let places: Vec<_> = (0..fields.len()).map(Index::from).collect();
-    let tags = fields.iter().map(tag);
+    let tags = fields.iter().copied().map(tag);
     let reads = fields.iter().map(|it| field_function(it, "read_field"));
     let completes = fields.iter().map(|it| field_function(it, "complete_field"));
-    let (pattern, slots) = (pattern(path, fields), slots(fields));
+    let (pattern, slots) = (pattern(path, fields, unsent), slots(fields));
+    let defaults = unsent.iter().map(|Field { ident, ty, .. }| {
+        quote_spanned!(ty.span()=> #ident: <#ty as ::core::default::Default>::default())
+    });
+    let values = idents.iter().zip(&places);
+    let values = values
+        .map(|(ident, place)| quote!(#ident: __rpc::record::filled(&mut __slots.#place)))
+        .chain(defaults);
     let none = fields.iter().map(|_| quote!(__rpc::None));
     // One variable for all slots, because each variable adds a scope and its own code for unwinding.
     let declare = (!fields.is_empty()).then(|| {
@@ -101,7 +110,7 @@ fn assemble(path: &TokenStream, fields: &[Field]) -> TokenStream {
         if let __rpc::Some(__error) = __S::error(__source) {
             return __rpc::Result::Err(__error);
         }
-        __rpc::Result::Ok(#path { #(#idents: __rpc::record::filled(&mut __slots.#places)),* })
+        __rpc::Result::Ok(#path { #(#values),* })
     }
 }
 

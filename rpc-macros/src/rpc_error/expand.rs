@@ -9,8 +9,8 @@ use super::{
     parse,
 };
 
-/// Generates the complete expansion of `#[derive(RpcError)]`.
-pub(super) fn rpc_error(error: &RpcError) -> TokenStream {
+/// Generates the complete expansion of `#[derive(RpcError)]`. `gated` names the members with `#[cfg]`.
+pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
     let RpcError {
         ident,
         other_statuses,
@@ -32,7 +32,7 @@ pub(super) fn rpc_error(error: &RpcError) -> TokenStream {
             }
         }
     } else {
-        conversions(error)
+        conversions(error, gated)
     };
     // Deprecated variants are still sent.
     let deprecated = error.variants.iter().any(|variant| {
@@ -50,7 +50,7 @@ pub(super) fn rpc_error(error: &RpcError) -> TokenStream {
     }
 }
 
-fn conversions(error: &RpcError) -> TokenStream {
+fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
     let RpcError {
         ident,
         attrs,
@@ -98,14 +98,16 @@ fn conversions(error: &RpcError) -> TokenStream {
     });
     let from_detail = variants.iter().map(|variant| {
         let Variant {
-            cfgs, ident: name, ..
+            cfgs, ident: name, code, ..
         } = variant;
         let (from, to) = (detail_data(variant), enum_data(variant));
-        quote!(#(#cfgs)* __rpc::Option::Some(#detail::#name #from) => Self::#name #to)
+        // A status with another code comes from another enum with the same name.
+        quote!(#(#cfgs)* (__rpc::Code::#code, __rpc::Option::Some(#detail::#name #from)) => Self::#name #to)
     });
     quote! {
         #[::blixard_rpc::message]
         #[proto_name(#proto_name)]
+        #gated
         #(#attrs)*
         enum #detail {
             #(#declared),*
@@ -121,16 +123,16 @@ fn conversions(error: &RpcError) -> TokenStream {
                 let text = #text;
                 let (code, detail) = match error {
                     #(#to_detail,)*
-                    #ident::#other_statuses(status) => return status,
+                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(status, #type_url),
                 };
                 __rpc::with_detail(Self::new(code, text), #type_url, &detail)
             }
         }
         impl ::core::convert::From<__rpc::Status> for #ident {
             fn from(status: __rpc::Status) -> Self {
-                match __rpc::detail(&status, #type_url) {
+                match (status.code(), __rpc::detail::<#detail>(&status, #type_url)) {
                     #(#from_detail,)*
-                    __rpc::Option::None => Self::#other_statuses(status),
+                    _ => Self::#other_statuses(status),
                 }
             }
         }

@@ -15,7 +15,12 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
     let errors = Errors::default();
     let error = parse::rpc_error(input, &errors);
     match error {
-        Some(error) if errors.is_empty() => expand::rpc_error(&error),
+        Some(error) if errors.is_empty() => {
+            let gated = crate::gated::list_as_written(input);
+            let mut expanded = expand::rpc_error(&error, gated.as_ref());
+            expanded.extend(crate::serde_attributes::warnings(input));
+            expanded
+        }
         _ => errors.with(expand::fallback(input)),
     }
 }

@@ -96,6 +96,7 @@ fn carried(attrs: &[Attribute]) -> Vec<Attribute> {
                 "tag",
                 "convert",
                 "prost",
+                "not_sent",
                 "cfg",
                 "reserved",
                 "deprecated",

@@ -1,11 +1,12 @@
-//! Compares the type, the cardinality and the JSON name of a field.
+//! Compares the type, the cardinality and the JSON name of a field. The rules for the first two are those by which servers refuse calls.
 
+use blixard_rpc::proto::outline::{self, Change, FieldKind, ValueKind};
 use prost_types::{
     FieldDescriptorProto,
     field_descriptor_proto::{Label, Type},
 };
 
-use super::{breaks::Whom, enumeration, index::plain, scalar, sides::Sides};
+use super::{breaks::Whom, enumeration, index::plain, sides::Sides};
 
 /// Compares two fields with the same number.
 pub(super) fn compare(
@@ -49,8 +50,12 @@ pub(super) fn compare(
             sides.report_instead(
                 Whom::Running,
                 place,
-                format!("its type is now {}, and was {}", describe(new, is), describe(old, was)),
-                "map entries are messages with a key and a value, which peers with the other schema do not send or do not expect",
+                format!(
+                    "its type is now {}, and was {}",
+                    describe(new, is),
+                    describe(old, was)
+                ),
+                Change::Map.to_string(),
                 ANOTHER_FIELD,
             );
         }
@@ -63,7 +68,7 @@ const ANOTHER_FIELD: &str = "add a new field with its own number";
 fn described(field: &FieldDescriptorProto) -> String {
     let of = match field.r#type() {
         Type::Message | Type::Group | Type::Enum => plain(field.type_name()).to_owned(),
-        scalar => scalar::name(scalar).to_owned(),
+        scalar => outline::type_name(scalar).to_owned(),
     };
     if field.label() == Label::Repeated {
         format!("repeated {of}")
@@ -75,7 +80,7 @@ fn described(field: &FieldDescriptorProto) -> String {
 fn type_name(field: &FieldDescriptorProto) -> &str {
     match field.r#type() {
         Type::Message | Type::Group | Type::Enum => plain(field.type_name()),
-        scalar => scalar::name(scalar),
+        scalar => outline::type_name(scalar),
     }
 }
 
@@ -89,16 +94,16 @@ fn types(
         (Type::Message, Type::Message) => Named::Message,
         (Type::Enum, Type::Enum) => Named::Enum,
         (was, is) => {
-            if let Some((whom, effect)) = scalar::change(was, is) {
+            if let Some(change) = ValueKind::of(was).change(ValueKind::of(is)) {
                 sides.report_instead(
-                    whom,
+                    whom(change),
                     place,
                     format!(
                         "its type is now {}, and was {}",
                         type_name(new),
                         type_name(old)
                     ),
-                    effect,
+                    change.to_string(),
                     ANOTHER_FIELD,
                 );
             }
@@ -183,41 +188,46 @@ fn labels(
     old: &FieldDescriptorProto,
     new: &FieldDescriptorProto,
 ) {
-    let repeated = |field: &FieldDescriptorProto| field.label() == Label::Repeated;
-    match (repeated(old), repeated(new)) {
-        (false, true) | (true, false) => {
-            let effect = if scalar::packs(old.r#type()) {
-                "a list is encoded in one piece: peers that expect a single value skip the field or reject the message"
+    match FieldKind::of(old, None).cardinality_change(FieldKind::of(new, None)) {
+        // A change of the type is reported already.
+        Some(Change::Presence) if old.proto3_optional() == new.proto3_optional() => {}
+        Some(change @ Change::Presence) => {
+            let (now, effect) = if new.proto3_optional() {
+                (
+                    "it is now optional",
+                    "peers with the old schema do not send zero or empty values, so these values are read as unset",
+                )
             } else {
-                "peers that expect a single value read only the last value of the list"
+                (
+                    "it is no longer optional",
+                    "a zero or empty value can no longer be distinguished from an unset field, and existing code may depend on the difference",
+                )
             };
+            let effect = format!(
+                "{effect}; servers of blixard-rpc refuse such calls unless the field has `#[tag]`"
+            );
+            sides.report(whom(change), place, now, effect);
+        }
+        Some(change) => {
             let (is, was) = (described(new), described(old));
             sides.report_instead(
-                Whom::Running,
+                whom(change),
                 place,
                 format!("its type is now {is}, and was {was}"),
-                effect,
+                change.to_string(),
                 ANOTHER_FIELD,
             );
         }
-        (false, false) => {
-            // Fields that contain a message are always optional.
-            if old.r#type() != Type::Message && old.proto3_optional() != new.proto3_optional() {
-                let (change, effect) = if new.proto3_optional() {
-                    (
-                        "it is now optional",
-                        "peers with the old schema do not send zero or empty values, so these values are read as unset",
-                    )
-                } else {
-                    (
-                        "it is no longer optional",
-                        "a zero or empty value can no longer be distinguished from an unset field, and existing code may depend on the difference",
-                    )
-                };
-                sides.report(Whom::Rebuilt, place, change, effect);
-            }
-        }
-        (true, true) => {}
+        None => {}
+    }
+}
+
+/// Returns the programs that a change breaks. These include other frameworks, which notice fewer mistakes than ours.
+const fn whom(change: Change) -> Whom {
+    match change {
+        Change::Presence => Whom::Rebuilt,
+        Change::EnumAsNumber => Whom::Text,
+        _ => Whom::Running,
     }
 }
 

@@ -5,7 +5,6 @@ mod enumeration;
 mod field;
 mod index;
 mod message;
-mod scalar;
 mod service;
 mod sides;
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::{any::Any, fmt, sync::Arc};
 use super::{Body, Compression, Executions, Extensions, Peer, Unsent, Wait};
 use crate::size_limits::SizeLimits;
 use crate::{
+    agreement::{Claim, Claimed, Declared},
     codec::Codec,
     metadata::Metadata,
     method::{MethodDescriptor, Priority},
@@ -85,6 +86,8 @@ pub struct Request {
     /// Whether a handler makes this call.
     pub(crate) is_nested: bool,
     pub(crate) wait: Wait,
+    /// The types in which the caller has encoded the call.
+    pub(crate) claimed: Claimed,
     /// Limits of the side that holds the request.
     pub(crate) sizes: SizeLimits,
     /// Compression of the individual messages, on transports that compress.
@@ -130,6 +133,7 @@ impl Request {
             has_own_deadline: false,
             is_nested: false,
             wait: Wait::No,
+            claimed: Claimed::Nothing,
             sizes: SizeLimits::new(),
             compression: None,
             extensions: Extensions::new(),
@@ -154,6 +158,7 @@ impl Request {
             has_own_deadline: self.has_own_deadline,
             is_nested: self.is_nested,
             wait: self.wait,
+            claimed: self.claimed,
             sizes: self.sizes,
             compression: self.compression.clone(),
             extensions: self.extensions.clone(),
@@ -163,13 +168,49 @@ impl Request {
 
     /// Sets the descriptor of the method on the server. A call without a deadline receives the deadline of the method.
     pub(crate) fn resolve_to(&mut self, method: &'static MethodDescriptor) {
-        self.method = Method::Known(method);
+        if !self
+            .method
+            .descriptor()
+            .is_some_and(|it| std::ptr::eq(it, method))
+        {
+            self.replace_method(Method::Known(method));
+        }
         if self.deadline.is_none()
             && let Some(after) = method.deadline
         {
             self.deadline = Instant::now().checked_add(after);
             self.has_own_deadline = self.deadline.is_some();
         }
+    }
+
+    /// Replaces the method, and keeps the claim about the types of the previous one.
+    #[cold]
+    pub(crate) fn replace_method(&mut self, method: Method) {
+        if matches!(self.claimed, Claimed::Method | Claimed::MethodAgain) {
+            // Within a process, the outline costs nothing, so that no server has to ask for it.
+            self.claimed = Claimed::MethodAgain;
+            let claim = self.claim().cloned();
+            self.set_claim(claim);
+        }
+        self.method = method;
+    }
+
+    /// Returns the claim that a transport sends.
+    #[inline]
+    pub(crate) fn claim(&self) -> Option<&Claim> {
+        match self.claimed {
+            Claimed::Nothing => None,
+            Claimed::Other => self.extension(),
+            claimed => Some(Declared::of(self.method.descriptor()?)?.claim(claimed)),
+        }
+    }
+
+    /// Sets the claim that a transport has received.
+    pub(crate) fn set_claim(&mut self, claim: Option<Claim>) {
+        self.claimed = claim.map_or(Claimed::Nothing, |claim| {
+            self.set_extension(claim);
+            Claimed::Other
+        });
     }
 
     /// Passes a value to the handler, which reads it with [`Context::extension`](super::Context::extension). Server middleware can report

@@ -12,6 +12,7 @@ use super::{
     pending::PendingCall,
 };
 use crate::{
+    agreement::{Claimed, Declared},
     call::{
         Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
         Response, Side, Streaming,
@@ -59,7 +60,7 @@ impl<C: Dispatch> Client<C> {
                 Some(message) => call.decode(codec, message, response.body),
                 None => Box::pin(self.read_one(&mut call, codec, response, None)).await,
             },
-            Err(status) if call.may_encode_again(&status) && codec != Codec::Protobuf => {
+            Err(status) if call.may_encode_again(&status, codec) => {
                 Box::pin(async {
                     let (response, codec) = self.dispatch_again(&mut call, request, None).await?;
                     self.read_one(&mut call, codec, response, None).await
@@ -204,6 +205,7 @@ impl<C: Dispatch> Client<C> {
             },
             sizes,
             deadline,
+            claimed: Claimed::Method,
             expiry: Expiry::new(Method::Known(method), Side::Client, deadline, parent)?,
         })
     }
@@ -217,11 +219,10 @@ impl<C: Dispatch> Client<C> {
         let service = call.method.service();
         let codec = self.channel.codec(service);
         let message = call.encode(codec, &request)?;
-        // Only a call in another codec than protobuf may have to be encoded again.
-        let kept = (codec != Codec::Protobuf).then_some(request);
+        // A one-way call carries its outline, so only another codec than protobuf can make it begin again.
+        let kept = (codec != Codec::Protobuf || delivery.is_none()).then_some(request);
         match self.dispatch_message(call, codec, message, delivery).await {
-            // The connection for which the codec was chosen was replaced, and no server has seen the call.
-            Err(status) if call.may_encode_again(&status) => match kept {
+            Err(status) if call.may_encode_again(&status, codec) => match kept {
                 Some(request) => self.dispatch_again(call, request, delivery).await,
                 None => Err(status),
             },
@@ -229,19 +230,22 @@ impl<C: Dispatch> Client<C> {
         }
     }
 
-    /// Encodes and sends the call again, in the codec that the channel returns now.
+    /// Encodes and sends the call again, in the codec that the channel returns now. The server may be
+    /// another one than before, so the call carries its outline.
     async fn dispatch_again<Q: Send + 'static>(
         &self,
         call: &mut Outgoing<'_>,
         request: Q,
         delivery: Option<&Arc<Delivery>>,
     ) -> Result<(Response, Codec)> {
+        call.claimed = Claimed::MethodAgain;
         let codec = self.channel.codec(call.method.service());
         let message = call.encode(codec, &request)?;
         drop(request);
         let response = self
             .dispatch_message(call, codec, message, delivery)
-            .await?;
+            .await
+            .map_err(|it| with_advice(call.method, it))?;
         Ok((response, codec))
     }
 
@@ -373,6 +377,7 @@ struct Outgoing<'a> {
     limit_bytes: usize,
     sizes: SizeLimits,
     deadline: Option<Instant>,
+    claimed: Claimed,
     expiry: Expiry,
 }
 
@@ -400,6 +405,7 @@ impl Outgoing<'_> {
             return Request {
                 deadline: self.deadline,
                 sizes: self.sizes,
+                claimed: self.claimed,
                 ..Request::new(self.method, codec, body)
             };
         };
@@ -412,13 +418,18 @@ impl Outgoing<'_> {
             compression: options.compression(),
             is_nested: options.is_nested,
             wait: options.wait,
+            claimed: self.claimed,
             ..Request::new(method, codec, body)
         }
     }
 
-    /// Returns whether the call has failed for its codec, and may be sent again.
-    fn may_encode_again(&self, status: &Status) -> bool {
-        status.is_wrong_codec() && (self.method.idempotent || !status.was_accepted())
+    /// Returns whether the call may be sent again because the server needs its outline, or because the
+    /// connection for which the codec was chosen was replaced.
+    fn may_encode_again(&self, status: &Status, codec: Codec) -> bool {
+        Declared::is_asked(self.method, status)
+            || codec != Codec::Protobuf
+                && status.is_wrong_codec()
+                && (self.method.idempotent || !status.was_accepted())
     }
 
     fn capture(&self) -> Option<ResponseMetadata> {

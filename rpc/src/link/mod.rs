@@ -62,4 +62,7 @@ pub(crate) use silence::MAX_SILENCE;
 pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
-pub use replay::{Replay, replay};
+pub use {
+    crate::agreement::{judge_outline, outline_of},
+    replay::{Replay, replay},
+};

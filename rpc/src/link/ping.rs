@@ -31,6 +31,7 @@ pub(super) fn put_client_hello(
     };
     put_frame(out, FrameType::Ping, None, false, HELLO_ID, |out| {
         hello.encode(out);
+        Hello::put_service_ids(offer.map_or(&[], |it| it.1.ids()), out);
     });
 }
 

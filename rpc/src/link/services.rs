@@ -8,9 +8,10 @@ use std::{
 };
 
 use crate::{
+    agreement::{ServiceId, service_id},
     method::{Fingerprint, MethodDescriptor, ServiceDescriptor},
     wire::{
-        Hello, MethodRef,
+        Hello, MethodRef, WireError,
         limits::{MAX_HEAD_BYTES, MAX_HELLO_SERVICES},
         method_number, numbered_method,
     },
@@ -24,6 +25,7 @@ pub struct Services(Arc<Announced>);
 struct Announced {
     services: Vec<&'static ServiceDescriptor>,
     names: Vec<(String, Fingerprint)>,
+    ids: Vec<ServiceId>,
 }
 
 impl Services {
@@ -46,6 +48,7 @@ impl Services {
             );
         }
         Self(Arc::new(Announced {
+            ids: services.iter().copied().map(service_id).collect(),
             services,
             names: hello.services,
         }))
@@ -54,6 +57,11 @@ impl Services {
     /// Returns the names and fingerprints for a hello.
     pub(super) fn names(&self) -> Vec<(String, Fingerprint)> {
         self.0.names.clone()
+    }
+
+    /// Returns the ids of the services' types, in the order of [`names`](Self::names).
+    pub(super) fn ids(&self) -> &[ServiceId] {
+        &self.0.ids
     }
 
     /// Returns the method with this number.
@@ -71,10 +79,27 @@ impl fmt::Debug for Services {
     }
 }
 
+/// The hello of a side that takes calls, with the ids of its services' types.
+pub(crate) struct Greeting {
+    pub(super) hello: Hello,
+    pub(super) ids: Vec<ServiceId>,
+}
+
+impl Greeting {
+    pub(super) fn decode(payload: &[u8]) -> Result<Self, WireError> {
+        Ok(Self {
+            hello: Hello::decode(payload)?,
+            ids: Hello::service_ids(payload),
+        })
+    }
+}
+
 /// Services of the server, as the client received them in the hello.
 pub(super) struct RemoteServices {
     /// Name, fingerprint and index in the hello, ordered by name.
     services: Vec<(String, Fingerprint, usize)>,
+    /// Ids of the types, by the index in the hello.
+    ids: Vec<ServiceId>,
     /// Results of previous lookups. Most clients call few services.
     cache: [OnceLock<Cached>; CACHE_SIZE],
 }
@@ -91,7 +116,7 @@ struct Cached {
 const CACHE_SIZE: usize = 8;
 
 impl RemoteServices {
-    pub(super) fn new(services: Vec<(String, Fingerprint)>) -> Self {
+    pub(super) fn new(services: Vec<(String, Fingerprint)>, ids: Vec<ServiceId>) -> Self {
         let mut services: Vec<_> = services
             .into_iter()
             .enumerate()
@@ -100,6 +125,7 @@ impl RemoteServices {
         services.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         Self {
             services,
+            ids,
             cache: Default::default(),
         }
     }
@@ -110,12 +136,19 @@ impl RemoteServices {
         self.index(service).is_some()
     }
 
-    /// Returns the reference to a method for the head of a request: its number if the schemas are equal, otherwise its path.
+    /// Returns whether the server reads postcard of this service, whatever the names of its fields.
+    pub(super) fn has_fingerprint(&self, service: &'static ServiceDescriptor) -> bool {
+        self.by_fingerprint(service).is_some()
+    }
+
+    /// Returns the reference to a method for the head of a request, or `None` if the schemas differ.
     #[inline]
-    pub(super) fn method_ref(&self, method: &'static MethodDescriptor) -> MethodRef<'static> {
-        self.index(method.service())
-            .and_then(|service| method_number(service, method.index))
-            .map_or(MethodRef::Path(method.path), MethodRef::Number)
+    pub(super) fn method_ref(
+        &self,
+        method: &'static MethodDescriptor,
+    ) -> Option<MethodRef<'static>> {
+        let number = method_number(self.index(method.service())?, method.index);
+        Some(number.map_or(MethodRef::Path(method.path), MethodRef::Number))
     }
 
     #[inline]
@@ -138,6 +171,16 @@ impl RemoteServices {
 
     #[cold]
     fn search(&self, service: &'static ServiceDescriptor) -> Option<usize> {
+        // Earlier releases send no ids, and check nothing.
+        let has_same_id = |index: &usize| {
+            self.ids
+                .get(*index)
+                .is_none_or(|id| *id == service_id(service))
+        };
+        self.by_fingerprint(service).filter(has_same_id)
+    }
+
+    fn by_fingerprint(&self, service: &'static ServiceDescriptor) -> Option<usize> {
         let at = self
             .services
             .binary_search_by(|(name, ..)| name.as_str().cmp(service.name))
@@ -155,9 +198,9 @@ mod tests {
     #[test]
     fn both_sides_number_methods_alike() {
         let local = Services::new([QuickService::descriptor(), echo()]);
-        let remote = RemoteServices::new(local.names());
+        let remote = RemoteServices::new(local.names(), local.ids().to_vec());
         for method in echo().methods {
-            let MethodRef::Number(number) = remote.method_ref(method) else {
+            let Some(MethodRef::Number(number)) = remote.method_ref(method) else {
                 panic!("{} has no number", method.path);
             };
             assert_eq!(local.method(number).unwrap().path, method.path);
@@ -169,10 +212,15 @@ mod tests {
     #[test]
     fn a_service_with_another_schema_is_called_by_path() {
         let method = &echo().methods[0];
-        for services in [vec![], vec![(echo().name.to_owned(), Fingerprint([1; 16]))]] {
-            let remote = RemoteServices::new(services);
+        let with = |fingerprint| vec![(echo().name.to_owned(), fingerprint)];
+        for (services, ids) in [
+            (vec![], vec![]),
+            (with(Fingerprint([1; 16])), vec![]),
+            (with(echo().fingerprint()), vec![[1; 8]]),
+        ] {
+            let remote = RemoteServices::new(services, ids);
             assert!(!remote.has(echo()));
-            assert_eq!(remote.method_ref(method), MethodRef::Path(method.path));
+            assert_eq!(remote.method_ref(method), None);
         }
     }
 }

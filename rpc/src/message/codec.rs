@@ -67,6 +67,7 @@ pub trait Message: Sized + Send + 'static {
 /// # Errors
 /// Returns `INTERNAL` if the value cannot be represented.
 pub fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) -> Result<()> {
+    forget_refused();
     let written = match codec {
         Codec::Protobuf => {
             value.put_fields(out);
@@ -78,6 +79,12 @@ pub fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) ->
     written.map_err(|error| {
         Status::internal(format!("cannot encode the message: {error}")).with_source(error)
     })
+}
+
+/// Forgets a value that was refused outside of a call, as when the program gave a message to another serializer.
+#[inline]
+pub(super) fn forget_refused() {
+    refused();
 }
 
 /// Returns an error if the message that was encoded last contains a value that cannot be represented.

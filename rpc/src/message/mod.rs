@@ -63,7 +63,7 @@
 //! | `Vec<u8>`, `Bytes`, `[u8; N]` | `bytes`; `Bytes` share the buffer of a protobuf message; a length other than `N` is an error |
 //! | `usize`, `isize` | `uint64`, `int64`; a value that does not fit is an error |
 //! | `PathBuf`, `char` | `string`; a path that is not UTF-8 is an error |
-//! | `Uuid`, `IpAddr`, `SocketAddr` and their IPv4 and IPv6 types | `string`; a missing address is an error, so fields that older peers do not send need an `Option` |
+//! | `Uuid`, `IpAddr`, `SocketAddr` and their IPv4 and IPv6 types | `string`; a missing address is an error, so fields that older peers do not send need an `Option`; an IPv6 address with flow information is an error |
 //! | `EndpointId`, `EndpointAddr` of iroh | `string`: the key in hexadecimal digits, and a ticket |
 //! | `Duration`, `SystemTime` | `google.protobuf.Duration`, `google.protobuf.Timestamp`; a duration of more than 10,000 years and a time outside the years 1 to 9999 are errors, so send `Option<Duration>` instead of `Duration::MAX` |
 //! | `DateTime<Utc>` of chrono, `Timestamp` of jiff | `google.protobuf.Timestamp`, with the features `chrono` and `jiff` |
@@ -86,7 +86,8 @@
 //! in protobuf's JSON format, such as `foo_bar` and `fooBar`, because protoc rejects them.
 //!
 //! Default values are not sent, as in proto3. The encoding is identical to that of code that prost generates from the
-//! [`.proto`](crate::method::ServiceDescriptor::proto) file of the service. A message in a field without `Option` is always sent. If it is
+//! [`.proto`](crate::method::ServiceDescriptor::proto) file of the service, except that `-0.0` is sent, which prost omits.
+//! A message in a field without `Option` is always sent. If it is
 //! missing, it is decoded as a message without any fields.
 //!
 //! # Limits
@@ -110,9 +111,10 @@
 //! In protobuf, different versions are compatible under protobuf's usual rules: do not change or reuse a tag, and add fields freely. After
 //! removing a field or a variant, write `#[reserved(3, 5..=7, "old_name")]` before the type, so that its number and name are not used
 //! again. `#[deprecated]` is included in the `.proto` file. The package `blixard-rpc-schema` compares a service with the `.proto` file in
-//! the repository, and reports which peers a change breaks.
+//! the repository, and reports which peers a change breaks. At run time, a server [refuses the calls](crate::guide::upgrading) whose
+//! values it or its client could misread.
 //!
-//! Postcard is used only between peers whose [`fingerprint`]s are equal. Derives and attributes of serde affect neither codec.
+//! Postcard is used only between peers whose [`fingerprint`]s and names of fields are equal. Derives and attributes of serde affect neither codec.
 
 mod codec;
 mod fingerprint;

@@ -4,7 +4,7 @@ use std::{convert::identity, marker::PhantomData};
 
 use bytes::{Bytes, BytesMut};
 
-use super::codec::{Message, check_refused};
+use super::codec::{Message, check_refused, forget_refused};
 use crate::{
     codec::Codec,
     proto::{Field, Input, Postcard, Schema},
@@ -107,6 +107,7 @@ impl<T> FieldPick for Pick<T> {}
 /// Returns `INTERNAL` if the value cannot be represented.
 #[inline]
 pub fn encode_single<T: Field>(value: &T, out: &mut BytesMut) -> Result<()> {
+    forget_refused();
     value.put(TAG, out);
     check_refused()
 }

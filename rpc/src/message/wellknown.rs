@@ -6,7 +6,10 @@ use std::any::{Any, TypeId};
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::codec::Message;
+use super::{
+    codec::Message,
+    single::{decode_single, encode_single},
+};
 use crate::{
     codec::Codec,
     proto::Schema,
@@ -25,6 +28,13 @@ impl<T: prost::Message + Default + 'static> Message for T {
                 Codec::Postcard => out.extend_from_slice(bytes),
             }
             return Ok(());
+        }
+        // prost omits minus zero.
+        if let Some(number) = (self as &dyn Any).downcast_ref::<f32>() {
+            return encode_single(number, out);
+        }
+        if let Some(number) = (self as &dyn Any).downcast_ref::<f64>() {
+            return encode_single(number, out);
         }
         prost::Message::encode(self, out).map_err(|error| {
             Status::internal(format!("cannot encode the message: {error}")).with_source(error)
@@ -59,6 +69,13 @@ impl<T: prost::Message + Default + 'static> Message for T {
         }
         if is::<Self, Vec<u8>>() && codec == Codec::Postcard {
             return Ok(cast(Vec::from(bytes)).expect("the type was checked"));
+        }
+        // prost truncates a number that is too large.
+        if is::<Self, i32>() {
+            return decode_single::<i32>(&bytes).map(|it| cast(it).expect("the type was checked"));
+        }
+        if is::<Self, u32>() {
+            return decode_single::<u32>(&bytes).map(|it| cast(it).expect("the type was checked"));
         }
         <T as prost::Message>::decode(bytes).map_err(|error| {
             Status::internal(format!("cannot decode the message: {error}")).with_source(error)

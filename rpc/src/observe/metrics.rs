@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use super::{Family, names, oneway_dropped_total, registry::Registry};
-use crate::{code::Code, method::MethodDescriptor};
+use super::{Family, conflicts::schema_conflicts_total, names, oneway_dropped_total};
+use crate::{code::Code, method::MethodDescriptor, registry::Registry};
 
 /// Counters of calls. Clones share the same counters.
 ///
@@ -164,6 +164,8 @@ fn write_all(out: &mut String, all: &[(Key, Arc<MethodMetrics>)]) {
             bytes.put(&labels(side, service, method), count);
         }
     }
+    let help = "Calls to this process whose client and server could misread each other's values.";
+    Family::counter(out, names::SCHEMA_CONFLICTS_TOTAL, help).put(&[], schema_conflicts_total());
     let help = "One-way calls of this process that were dropped before they were queued.";
     Family::counter(out, names::ONEWAY_DROPPED_TOTAL, help).put(&[], oneway_dropped_total());
 }

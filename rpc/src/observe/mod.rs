@@ -1,13 +1,14 @@
 //! Metrics and trace contexts, and their names. The layers in [`middleware`](crate::middleware) record them.
 
+mod conflicts;
 mod family;
 mod log_limiter;
 mod metrics;
 pub mod names;
 mod oneway;
 mod propagate;
-mod registry;
 
+pub(crate) use conflicts::schema_conflict;
 pub use family::Family;
 // Shared with the crates of this workspace. Not part of the public interface.
 #[doc(hidden)]

@@ -17,6 +17,8 @@ pub const RECEIVED_BYTES_TOTAL: &str = "blixard_rpc_received_bytes_total";
 pub const SENT_BYTES_TOTAL: &str = "blixard_rpc_sent_bytes_total";
 /// Counter of one-way calls that were dropped before they were queued.
 pub const ONEWAY_DROPPED_TOTAL: &str = "blixard_rpc_oneway_dropped_total";
+/// Counter of incoming calls whose client has a schema that conflicts with that of the server, refused or not.
+pub const SCHEMA_CONFLICTS_TOTAL: &str = "blixard_rpc_schema_conflicts_total";
 
 /// Counter of calls that a dual channel has sent, by `channel` and `transport`.
 pub const DUAL_CALLS_TOTAL: &str = "blixard_rpc_dual_calls_total";

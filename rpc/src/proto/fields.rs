@@ -1,5 +1,7 @@
 //! [`Fields`] and [`Numbered`]: implemented by `#[message]`, and the basis for the implementation of [`Value`](super::Value).
 
+use std::mem::discriminant;
+
 use bytes::BytesMut;
 use serde::{
     Deserializer, Serializer,
@@ -7,8 +9,8 @@ use serde::{
 };
 
 use super::{
-    DecodeError, Input, TypeInfo,
-    encode::nested,
+    DecodeError, Input, Note, TypeInfo,
+    encode::{nested, refuse},
     record::{self, Record},
     serial::{Serial, Written},
 };
@@ -18,6 +20,9 @@ use super::{
 pub trait Fields: Sized + Send + 'static {
     /// Description of the type for schemas.
     const INFO: &'static TypeInfo;
+
+    /// Facts about the numbers, for the comparison with a peer's type.
+    const NOTES: &'static [Note] = &[];
 
     /// Writes all fields.
     fn put_fields(&self, out: &mut BytesMut);
@@ -32,6 +37,9 @@ pub trait Numbered: Sized + Send + 'static {
     /// Description of the type for schemas.
     const INFO: &'static TypeInfo;
 
+    /// Facts about the numbers, for the comparison with a peer's type.
+    const NOTES: &'static [Note] = &[];
+
     /// Returns the number on the wire.
     fn number(&self) -> i32;
 
@@ -45,12 +53,16 @@ pub trait Struct: Record<0> + Send + 'static {
     /// Description of the type for schemas.
     const INFO: &'static TypeInfo;
 
+    /// Facts about the numbers, for the comparison with a peer's type.
+    const NOTES: &'static [Note] = &[];
+
     /// Whether the struct has no braces.
     const IS_UNIT: bool = false;
 }
 
 impl<M: Struct> Fields for M {
     const INFO: &'static TypeInfo = <M as Struct>::INFO;
+    const NOTES: &'static [Note] = <M as Struct>::NOTES;
 
     fn put_fields(&self, out: &mut BytesMut) {
         self.emit(out);
@@ -75,6 +87,17 @@ impl<M: Struct> Serial for M {
             return record::read_struct(SeqDeserializer::new(std::iter::empty::<()>()));
         }
         record::read_struct(input)
+    }
+}
+
+/// Refuses an `#[unknown]` variant with the number of another variant, as which it would arrive.
+#[doc(hidden)]
+#[inline]
+pub fn check_number<E: Numbered>(value: &E) {
+    if discriminant(value) != discriminant(&E::from_number(value.number())) {
+        refuse(
+            "the `#[unknown]` variant of an enum holds the number of another variant: send that variant",
+        );
     }
 }
 

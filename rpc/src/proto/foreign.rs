@@ -1,6 +1,7 @@
 //! Types of the standard library and of other crates that are sent as text, and times of other crates.
 
 use std::{
+    any::Any,
     fmt::{self, Write as _},
     marker::PhantomData,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6},
@@ -19,6 +20,7 @@ use super::time::UnixTime;
 use super::{
     DecodeError, Input, Key, Schema, Value, ValueType,
     encode::{nested, refuse},
+    outline::Nature,
 };
 
 /// Type whose text is sent.
@@ -33,7 +35,7 @@ trait Text: fmt::Display + FromStr {
 }
 
 macro_rules! text {
-    ($type:ty, $rust:literal, $what:literal, $absent:expr) => {
+    ($type:ty, $rust:literal, $what:literal, $nature:ident, $absent:expr) => {
         impl Text for $type {
             const WHAT: &'static str = $what;
         }
@@ -47,6 +49,7 @@ macro_rules! text {
             }
 
             fn put(&self, out: &mut BytesMut) {
+                refuse_flow(self);
                 // Writing to a buffer cannot fail.
                 nested(out, |out| {
                     let _ = write!(out, "{self}");
@@ -62,10 +65,13 @@ macro_rules! text {
             }
 
             fn value_type(_: &mut Schema) -> ValueType {
-                ValueType::scalar(Type::String, $rust)
+                ValueType::scalar(Type::String, $rust).with(Nature::$nature)
             }
 
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                if !serializer.is_human_readable() {
+                    refuse_flow(self);
+                }
                 serializer.collect_str(self)
             }
 
@@ -81,6 +87,7 @@ macro_rules! text {
             $type,
             $rust,
             $what,
+            Required,
             Err(DecodeError::malformed(concat!(
                 "the field is missing, and ",
                 $what,
@@ -90,7 +97,7 @@ macro_rules! text {
     };
 }
 
-text!(Uuid, "Uuid", "a UUID", Ok(Self::nil()));
+text!(Uuid, "Uuid", "a UUID", Defaulted, Ok(Self::nil()));
 text!(char, "char", "a single character");
 text!(IpAddr, "IpAddr", "an IP address");
 text!(Ipv4Addr, "Ipv4Addr", "an IPv4 address");
@@ -100,6 +107,20 @@ text!(SocketAddrV4, "SocketAddrV4", "an IPv4 address with a port");
 text!(SocketAddrV6, "SocketAddrV6", "an IPv6 address with a port");
 #[cfg(feature = "iroh")]
 text!(iroh::EndpointId, "EndpointId", "the id of an endpoint");
+
+/// Refuses a socket address with a flow label, which its text omits. For other types, the compiler removes the check.
+#[inline]
+fn refuse_flow(value: &dyn Any) {
+    let address = match value.downcast_ref() {
+        Some(SocketAddr::V6(address)) => Some(address),
+        _ => value.downcast_ref::<SocketAddrV6>(),
+    };
+    if address.is_some_and(|it| it.flowinfo() != 0) {
+        refuse(
+            "the text of a socket address has no place for `flowinfo`: set it to 0, or send it as a field of its own",
+        );
+    }
+}
 
 struct TextVisitor<T>(PhantomData<T>);
 
@@ -167,17 +188,14 @@ macro_rules! converted {
     };
 }
 
-converted!(PathBuf, String, |_| ValueType::scalar(Type::String, "String"),
+converted!(PathBuf, String, |_| ValueType::scalar(Type::String, "String").with(Nature::Defaulted),
     to(path) path.to_str().map(str::to_owned).ok_or("a path is not UTF-8"),
     from(text) Ok::<_, String>(Self::from(text)));
 
 #[cfg(feature = "iroh")]
-converted!(iroh::EndpointAddr, String, |_| ValueType::scalar(Type::String, "EndpointAddr"),
-    to(address) Ok::<_, &str>(iroh_tickets::endpoint::EndpointTicket::new(address.clone()).to_string()),
-    from(ticket) ticket
-        .parse::<iroh_tickets::endpoint::EndpointTicket>()
-        .map(Into::into)
-        .map_err(|_| "the text is not the ticket of an endpoint"));
+converted!(iroh::EndpointAddr, String, |_| ValueType::scalar(Type::String, "EndpointAddr").with(Nature::Required),
+    to(address) Ok::<_, &str>(super::ticket::write(address)),
+    from(ticket) super::ticket::read(&ticket).ok_or("the text is not the ticket of an endpoint"));
 
 #[cfg(feature = "chrono")]
 converted!(chrono::DateTime<chrono::Utc>, UnixTime, <std::time::SystemTime as Value>::value_type,

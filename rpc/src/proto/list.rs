@@ -21,7 +21,7 @@ use super::{
 
 /// Implements the functions of [`Value`] that read nothing.
 macro_rules! written {
-    () => {
+    ($($mark:ident)?) => {
         const WIRE: WireType = WireType::LengthDelimited;
 
         fn is_default(&self) -> bool {
@@ -33,7 +33,7 @@ macro_rules! written {
         }
 
         fn value_type(schema: &mut Schema) -> ValueType {
-            let element = T::value_type(schema);
+            let element = T::value_type(schema)$(.$mark())?;
             schema.list_of(element, Vec::<T>::type_as_field)
         }
 
@@ -45,9 +45,9 @@ macro_rules! written {
 
 /// `$extend` reads one occurrence of the field in protobuf, and `$read` all values with serde.
 macro_rules! list {
-    ($list:ident<T $(+ $bound:ident)*>, $extend:ident, $read:expr) => {
+    ($list:ident<T $(+ $bound:ident)*>, $extend:ident, $read:expr $(, $mark:ident)?) => {
         impl<T: Value $(+ $bound)*> Value for $list<T> {
-            written!();
+            written!($($mark)?);
 
             fn take(mut old: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
                 // The message counts as no level of nesting, because postcard has none.
@@ -77,7 +77,7 @@ macro_rules! list {
             }
 
             fn type_as_field(schema: &mut Schema) -> FieldType {
-                FieldType::Repeated(T::value_type(schema))
+                FieldType::Repeated(T::value_type(schema)$(.$mark())?)
             }
 
             #[inline]
@@ -96,8 +96,8 @@ list!(Vec<T>, extend_vec, deserialize_list::<Wire<T>, _>);
 list!(VecDeque<T>, extend_deque, |it| {
     deserialize_list::<Wire<T>, _>(it).map(Self::from)
 });
-list!(HashSet<T + Eq + Hash>, extend_set, deserialize_set);
-list!(BTreeSet<T + Ord>, extend_set, deserialize_set);
+list!(HashSet<T + Eq + Hash>, extend_set, deserialize_set, in_set);
+list!(BTreeSet<T + Ord>, extend_set, deserialize_set, in_set);
 
 /// An array is always a message, because a partly read `repeated` field would be no array.
 impl<T: Value, const N: usize> Value for [T; N] {

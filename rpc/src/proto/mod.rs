@@ -18,6 +18,8 @@ mod fields;
 mod foreign;
 mod length;
 mod list;
+#[doc(hidden)]
+pub mod outline;
 mod overhead;
 #[doc(hidden)]
 pub mod prost_field;
@@ -27,6 +29,8 @@ mod scalar;
 mod schema;
 #[doc(hidden)]
 pub mod serial;
+#[cfg(feature = "iroh")]
+mod ticket;
 mod time;
 
 #[doc(hidden)]
@@ -45,14 +49,16 @@ pub(crate) use embedded::{EMBEDDED, lend};
 pub(crate) use encode::refused;
 pub use error::DecodeError;
 pub use field::{Field, Key, Value};
-pub use fields::{Fields, Numbered, Struct, absent_message, put_message, take_message};
+pub use fields::{
+    Fields, Numbered, Struct, absent_message, check_number, put_message, take_message,
+};
 pub use length::delimited;
 pub use overhead::encoded_limit_bytes;
 pub use prost::encoding::WireType;
 pub(crate) use scalar::{SLICE, SLICED};
 pub use schema::{
-    Describe, EncodedFiles, FieldInfo, FieldType, MethodInfo, NumberInfo, Reserved, Schema,
+    Describe, EncodedFiles, FieldInfo, FieldType, MethodInfo, Note, NumberInfo, Reserved, Schema,
     SchemaError, ServiceInfo, TypeBody, TypeInfo, ValueType, VariantInfo, VariantPayload, file,
     file_set, print, text, texts,
 };
-pub(crate) use schema::{Originals, partition};
+pub(crate) use schema::{Originals, outlines, partition};

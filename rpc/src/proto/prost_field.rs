@@ -72,7 +72,7 @@ pub trait ProstValue<Shape>: ProstField<Shape> {
 
 impl<M: Message + Default + 'static> ProstValue<One> for M {
     fn value_type(schema: &mut Schema) -> ValueType {
-        schema.prost::<Self>()
+        described::<Self>(schema)
     }
 }
 
@@ -137,7 +137,7 @@ impl<M: Message + Default + 'static> ProstField<One> for M {
     }
 
     fn field_type(schema: &mut Schema) -> FieldType {
-        FieldType::Singular(schema.prost::<Self>())
+        FieldType::Singular(described::<Self>(schema))
     }
 
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -245,7 +245,7 @@ impl<M: Message + Default + 'static> ProstField<Many> for Vec<M> {
     }
 
     fn field_type(schema: &mut Schema) -> FieldType {
-        FieldType::Repeated(schema.prost::<M>())
+        FieldType::Repeated(described::<M>(schema))
     }
 
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -304,7 +304,7 @@ macro_rules! map {
             }
 
             fn field_type(schema: &mut Schema) -> FieldType {
-                FieldType::Map(K::value_type(schema), schema.prost::<M>())
+                FieldType::Map(K::value_type(schema), described::<M>(schema))
             }
 
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -365,4 +365,9 @@ impl<'de, S, T: ProstField<S>> Deserialize<'de> for Owned<T, S> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         T::deserialize(deserializer).map(|value| Self(value, PhantomData))
     }
+}
+
+/// The nature tells `prost_types::Duration` from `Duration`: they have one fingerprint, but differ in postcard.
+fn described<M: 'static>(schema: &mut Schema) -> ValueType {
+    schema.prost::<M>().with(super::outline::Nature::Protobuf)
 }

@@ -15,14 +15,14 @@ use super::{
 macro_rules! scalar {
     ($type:ty, $proto:ident, $wire:ident, $rust:literal,
         put($value:ident, $out:ident) $put:expr,
-        take($input:ident) $take:expr) => {
+        take($input:ident) $take:expr $(, bits $bits:ident)?) => {
         impl Value for $type {
             const WIRE: WireType = WireType::$wire;
 
             #[inline]
             fn is_default(&self) -> bool {
-                // Minus zero equals zero, so that it is omitted as in prost.
-                *self == <$type>::default()
+                // Minus zero equals zero, but proto3 sends it.
+                (*self)$(.$bits())? == <$type>::default()$(.$bits())?
             }
 
             #[inline]
@@ -67,23 +67,23 @@ scalar!(i64, Int64, Varint, "i64",
 scalar!(u64, Uint64, Varint, "u64",
     put(value, out) varint(value, out),
     take(input) input.varint());
-// Excess bits are discarded, as required by the protobuf documentation.
+// A number that does not fit is an error. Protobuf truncates it, so that a peer that has widened the
+// type would be misread.
 scalar!(i32, Int32, Varint, "i32",
     put(value, out) varint(i64::from(value) as u64, out),
-    take(input) Ok(input.varint()? as Self));
+    take(input) narrow(input.varint()? as i64));
 scalar!(u32, Uint32, Varint, "u32",
     put(value, out) varint(u64::from(value), out),
-    take(input) Ok(input.varint()? as Self));
-// Protobuf has no types for these small numbers. A value that does not fit is an error, and is not truncated.
+    take(input) narrow(input.varint()?));
 scalar!(i8, Int32, Varint, "i8",
     put(value, out) varint(i64::from(value) as u64, out),
-    take(input) narrow(input.varint()? as i32));
+    take(input) narrow(input.varint()? as i64));
 scalar!(i16, Int32, Varint, "i16",
     put(value, out) varint(i64::from(value) as u64, out),
-    take(input) narrow(input.varint()? as i32));
+    take(input) narrow(input.varint()? as i64));
 scalar!(u16, Uint32, Varint, "u16",
     put(value, out) varint(u64::from(value), out),
-    take(input) narrow(input.varint()? as u32));
+    take(input) narrow(input.varint()?));
 scalar!(usize, Uint64, Varint, "u64",
     put(value, out) varint(value as u64, out),
     take(input) narrow(input.varint()?));
@@ -92,10 +92,10 @@ scalar!(isize, Int64, Varint, "i64",
     take(input) narrow(input.varint()? as i64));
 scalar!(f32, Float, ThirtyTwoBit, "f32",
     put(value, out) out.put_f32_le(value),
-    take(input) Ok(Self::from_le_bytes(input.fixed()?)));
+    take(input) Ok(Self::from_le_bytes(input.fixed()?)), bits to_bits);
 scalar!(f64, Double, SixtyFourBit, "f64",
     put(value, out) out.put_f64_le(value),
-    take(input) Ok(Self::from_le_bytes(input.fixed()?)));
+    take(input) Ok(Self::from_le_bytes(input.fixed()?)), bits to_bits);
 
 impl Key for bool {}
 impl Key for i8 {}
@@ -115,8 +115,12 @@ const U8: ValueType = ValueType::scalar(Type::Uint32, "u8");
 /// Converts a number to a smaller type.
 #[inline]
 fn narrow<W: Copy + std::fmt::Display, N: TryFrom<W>>(wide: W) -> Result<N, DecodeError> {
-    N::try_from(wide)
-        .map_err(|_| DecodeError::malformed(format!("{wide} is no {}", std::any::type_name::<N>())))
+    N::try_from(wide).map_err(|_| too_wide(&wide, std::any::type_name::<N>()))
+}
+
+#[cold]
+fn too_wide(number: &dyn std::fmt::Display, of: &str) -> DecodeError {
+    DecodeError::malformed(format!("{number} is no {of}"))
 }
 
 /// `u8` does not implement [`Value`], so that `Vec<u8>` can be a value that contains bytes instead of a list of numbers.

@@ -4,6 +4,7 @@ use futures_util::TryFutureExt as _;
 
 use crate::size_limits::SizeLimits;
 use crate::{
+    agreement::{Claimed, Declared},
     call::{Codec, Request, Response},
     dispatch::Dispatch,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -16,7 +17,20 @@ pub(crate) struct Checked<D>(pub(crate) D);
 impl<D: Dispatch> Dispatch for Checked<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.executions.watch();
-        self.0.dispatch(request).map_err(check)
+        let method = request.method.descriptor();
+        let is_other_version = request.claimed == Claimed::Other
+            && (method.and_then(Declared::of).zip(request.claim()))
+                .is_some_and(|(own, claim)| own.differs_from(claim));
+        self.0.dispatch(request).map_err(move |status| {
+            // The error of a layer may have the same name as that of the method, and no comparison has covered it.
+            match method
+                .filter(|_| status.detail_type().is_some())
+                .and_then(Declared::of)
+            {
+                Some(declared) => check(declared.without_foreign_detail(status, is_other_version)),
+                None => check(status),
+            }
+        })
     }
 
     fn size_limits(&self) -> SizeLimits {

@@ -1,6 +1,7 @@
 //! The server side above the transports: generated servers, the shapes of calls, and the [`Router`], which combines services.
 
 mod checked;
+mod conflicts;
 mod guard;
 mod lookup;
 mod requests;

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use super::{
     checked::Checked,
-    lookup::{is_plain, method_at, no_such_service, not_a_path, resolve, service_of},
+    conflicts::Tolerate,
+    lookup::{is_plain, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
 use crate::size_limits::SizeLimits;
@@ -99,6 +100,11 @@ impl Router {
         let table = self.table();
         table.by_address.insert(address(descriptor), entry.clone());
         table.by_name.insert(descriptor.name, entry);
+        for method in descriptor.methods {
+            if service_of(method.path) == Some(descriptor.name) {
+                table.methods.entry(method.path).or_insert(method);
+            }
+        }
         self.rebuild()
     }
 
@@ -186,6 +192,15 @@ impl Router {
         self
     }
 
+    /// Runs calls whose client and server could misread each other's values, and only logs a warning. By
+    /// default, such calls fail with `FAILED_PRECONDITION`.
+    ///
+    /// The metric and inspection still show the conflicts. The [guide](crate::guide::upgrading) explains them.
+    #[must_use]
+    pub fn tolerate_schema_conflicts(self) -> Self {
+        self.layer(Tolerate)
+    }
+
     /// Lists the connections on which iroh and gRPC serve this router in `peers`.
     #[must_use]
     pub fn peers(mut self, peers: &ConnectedPeers) -> Self {
@@ -255,6 +270,9 @@ impl Router {
         let table = self.table();
         if table.by_address.remove(&address(service)).is_some() {
             table.by_name.remove(service.name);
+            table
+                .methods
+                .retain(|path, _| service_of(path) != Some(service.name));
         }
         self.rebuild()
     }
@@ -357,7 +375,7 @@ impl Router {
             }
             // A client in this process may have sent its own descriptor of a method that this router does not have. Layers must not take
             // such a method for a known one.
-            Err(_) => unknown(&mut request.method),
+            Err(_) => unknown(request),
         }
         Ok(layered)
     }
@@ -454,6 +472,8 @@ struct Table {
     by_name: BTreeMap<&'static str, Entry>,
     /// By the address of the descriptor. A call that refers to its method by descriptor is routed without comparing names.
     by_address: BTreeMap<usize, Entry>,
+    /// By their paths, which a gRPC server resolves several times for each call.
+    methods: rustc_hash::FxHashMap<&'static str, &'static MethodDescriptor>,
     /// Paths of the methods with `#[rpc(inline)]`.
     inline: std::collections::BTreeSet<&'static str>,
 }
@@ -536,7 +556,7 @@ impl Dispatch for Services {
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        method_at(self.find(service_of(path)?)?.descriptor, path)
+        self.table.methods.get(path).copied()
     }
 }
 
@@ -575,9 +595,9 @@ fn address(service: &'static ServiceDescriptor) -> usize {
     std::ptr::from_ref(service).addr()
 }
 
-fn unknown(method: &mut Method) {
-    if let Method::Known(known) = method {
-        *method = Method::Path(known.path.into());
+fn unknown(request: &mut Request) {
+    if let Method::Known(known) = request.method {
+        request.replace_method(Method::Path(known.path.into()));
     }
 }
 

@@ -1,13 +1,20 @@
 //! [`Server`]: turns an implementation of a service trait into a [`Dispatch`].
 
-use std::{fmt, marker::PhantomData, sync::Arc};
+use std::{
+    fmt,
+    marker::PhantomData,
+    ptr,
+    sync::{Arc, OnceLock},
+};
 
 use super::{
+    conflicts,
     guard::guarded,
     lookup::{method_at, resolve, same_schema},
     shape::Call,
 };
 use crate::{
+    agreement::{Claimed, Verdicts, service_id},
     call::{Codec, Request, Response},
     dispatch::{BoxFuture, Dispatch},
     method::{MethodDescriptor, ServiceDescriptor},
@@ -43,6 +50,8 @@ pub trait Service<T>: Send + Sync + 'static {
 /// set no deadline, the deadline of the method applies, as set by `#[rpc(deadline = "..")]`.
 pub struct Server<S, T> {
     target: Arc<T>,
+    /// Created on demand, because `from_arc` is `const`.
+    verdicts: OnceLock<Arc<Verdicts>>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -56,6 +65,7 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
     pub const fn from_arc(target: Arc<T>) -> Self {
         Self {
             target,
+            verdicts: OnceLock::new(),
             service: PhantomData,
         }
     }
@@ -83,6 +93,9 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
         let method = resolve(S::descriptor(), &request.method, request.codec);
         guarded(method.and_then(|method| {
             request.resolve_to(method);
+            if request.claimed == Claimed::Other {
+                conflicts::check(self.verdicts.get_or_init(Arc::default), &request, method)?;
+            }
             request.executions.count();
             let call = Call::new(request, method, Self::takes_context(method));
             Ok((
@@ -104,7 +117,10 @@ impl<S: Service<T>, T: Send + Sync + 'static> Dispatch for Server<S, T> {
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        if same_schema(service, S::descriptor()) {
+        let own = S::descriptor();
+        if ptr::eq(service, own)
+            || same_schema(service, own) && service_id(service) == service_id(own)
+        {
             Codec::Postcard
         } else {
             Codec::Protobuf
@@ -120,6 +136,7 @@ impl<S, T> Clone for Server<S, T> {
     fn clone(&self) -> Self {
         Self {
             target: Arc::clone(&self.target),
+            verdicts: Arc::clone(self.verdicts.get_or_init(Arc::default)).into(),
             service: PhantomData,
         }
     }

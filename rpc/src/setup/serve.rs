@@ -102,6 +102,12 @@ impl Serve {
         self
     }
 
+    /// Only warns of calls whose client could misread a value. See [`Router::tolerate_schema_conflicts`].
+    pub fn tolerate_schema_conflicts(mut self) -> Self {
+        self.router = self.router.tolerate_schema_conflicts();
+        self
+    }
+
     /// Runs `hook` for each new connection over iroh or gRPC, before the connection is listed or served.
     /// The hook can fill the session. Its error answers the client's calls, with the same codes as an error
     /// of [`on_connect`](super::Connecting::on_connect).

@@ -5,7 +5,7 @@
 //! ```proto
 //! message RequestHead  {
 //!   oneof method { string path = 1; uint32 number = 5; }      // the number refers to the services in the server's hello
-//!   optional uint64 timeout_us = 2; repeated Entry metadata = 3; uint32 priority = 4;
+//!   optional uint64 timeout_us = 2; repeated Entry metadata = 3; uint32 priority = 4; bytes claim = 6;
 //! }
 //! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; }   // Response and StreamEnd
 //! message StatusHead   { uint32 code = 1; string message = 2; repeated Entry metadata = 3; repeated Detail details = 4; bool not_accepted = 5;
@@ -92,7 +92,22 @@ impl<'a> RequestHead<'a> {
     }
 
     #[inline(always)]
-    pub(crate) fn decode_within(mut bytes: &'a [u8], sizes: SizeLimits) -> Result<Self, WireError> {
+    pub(crate) fn decode_within(bytes: &'a [u8], sizes: SizeLimits) -> Result<Self, WireError> {
+        Self::decode_with_claim(bytes, sizes, &mut &[][..])
+    }
+
+    /// Appends the client's claim about its types to an encoded head.
+    pub(crate) fn put_claim(claim: &[u8], out: &mut BytesMut) {
+        put_bytes(out, 6, claim);
+    }
+
+    /// Decodes a head, and stores the client's claim if the head has one.
+    #[inline(always)]
+    pub(crate) fn decode_with_claim(
+        mut bytes: &'a [u8],
+        sizes: SizeLimits,
+        claim: &mut &'a [u8],
+    ) -> Result<Self, WireError> {
         // Separate variables stay in registers.
         let (mut method, mut timeout) = (MethodRef::Path(""), None);
         let (mut priority, mut metadata) = (Priority::default(), Metadata::new());
@@ -122,6 +137,7 @@ impl<'a> RequestHead<'a> {
                         number.map_err(|_| WireError::Malformed("method number"))?,
                     );
                 }
+                (6, Value::Bytes(bytes)) => *claim = bytes,
                 _ => {}
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! ```proto
 //! message Hello   { uint32 version = 1; uint32 priority = 2; uint32 max_calls = 3; repeated Service services = 4; bool draining = 5;
-//!                   uint32 max_metadata_bytes = 6; string encodings = 7; }
+//!                   uint32 max_metadata_bytes = 6; string encodings = 7; bytes service_ids = 8; }
 //! message Service { string name = 1; bytes fingerprint = 2; }    // 16 bytes
 //! ```
 
@@ -95,6 +95,29 @@ impl Hello {
         &[]
     }
 
+    /// Appends the ids of the services' types, 8 bytes for each service.
+    pub(crate) fn put_service_ids(ids: &[[u8; 8]], out: &mut BytesMut) {
+        if !ids.is_empty() {
+            put_bytes(out, 8, ids.as_flattened());
+        }
+    }
+
+    /// Returns the ids of the services' types in an encoded hello. Earlier releases send none.
+    pub(crate) fn service_ids(mut bytes: &[u8]) -> Vec<[u8; 8]> {
+        while let Ok(Some(field)) = next(&mut bytes, Self::WHAT) {
+            if let (8, Value::Bytes(ids)) = field {
+                return ids
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .copied()
+                    .take(MAX_HELLO_SERVICES)
+                    .collect();
+            }
+        }
+        Vec::new()
+    }
+
     /// Decodes a hello.
     ///
     /// # Errors
@@ -133,7 +156,7 @@ impl Hello {
     }
 }
 
-/// Maximum size of a service in a hello, not counting its name.
+/// Maximum size of a service in a hello with the id of its types, not counting its name.
 const SERVICE_BYTES: usize = 32;
 
 /// Maximum size of all fields of a hello other than the services.

@@ -14,7 +14,7 @@ mod fuzz;
 #[test]
 fn all_corpus_inputs_pass() {
     type Check = fn(&[u8]);
-    let targets: [(&str, Check); 8] = [
+    let targets: [(&str, Check); 9] = [
         ("frame", fuzz::checks::frame),
         ("grpc_connection", fuzz::grpc::connection),
         ("grpc_headers", fuzz::grpc::headers),
@@ -23,6 +23,7 @@ fn all_corpus_inputs_pass() {
         ("hello", fuzz::checks::hello),
         ("message_postcard", fuzz::checks::message_postcard),
         ("message_protobuf", fuzz::checks::message_protobuf),
+        ("outline", fuzz::checks::outline),
     ];
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     for (target, check) in targets {

@@ -24,12 +24,14 @@ proptest! {
         for codec in CODECS {
             let decoded = decode::<Wide>(codec, encode(&value, codec)).unwrap();
             prop_assert_eq!(&decoded, &value);
+            // The text also has the sign of zero.
+            prop_assert_eq!(format!("{decoded:?}"), format!("{value:?}"));
         }
     }
 
     /// `#[message]` and prost encode the same values to the same bytes, and decode each other's bytes.
     #[test]
-    fn bytes_are_those_of_prost(value in wide()) {
+    fn bytes_are_those_of_prost(value in wide_of_prost()) {
         let ours = encode(&value, Codec::Protobuf);
         let prost_bytes = generated::Wide::from(value.clone()).encode_to_vec();
         prop_assert_eq!(&ours[..], &prost_bytes[..]);
@@ -53,7 +55,6 @@ proptest! {
         bytes.extend_from_slice(&encode(&value, Codec::Protobuf));
         extra.iter().for_each(|field| bytes.extend_from_slice(field));
         let decoded = decode::<Numbers>(Codec::Protobuf, bytes).unwrap();
-        // The comparison treats minus zero and zero as equal.
         prop_assert_eq!(decoded, value);
     }
 
@@ -89,7 +90,7 @@ proptest! {
 
     /// Two concatenated messages decode to the merged message, as in prost.
     #[test]
-    fn messages_merge_as_those_of_prost(first in wide(), second in wide()) {
+    fn messages_merge_as_those_of_prost(first in wide_of_prost(), second in wide_of_prost()) {
         let bytes = [encode(&first, Codec::Protobuf), encode(&second, Codec::Protobuf)].concat();
         let ours = decode::<Wide>(Codec::Protobuf, bytes.clone()).unwrap();
         let prost_message = prost_decode(&bytes).unwrap();
@@ -290,6 +291,16 @@ fn edge<T: Default + Clone + std::fmt::Debug + From<bool> + 'static>(
     any: impl Strategy<Value = T> + 'static,
 ) -> impl Strategy<Value = T> {
     prop_oneof![2 => any, 1 => Just(T::default()), 1 => Just(T::from(true))]
+}
+
+/// Generates the values that prost can send: it omits a field with minus zero.
+fn wide_of_prost() -> impl Strategy<Value = Wide> {
+    wide().prop_map(|value| {
+        let bytes = generated::Wide::from(value.clone()).encode_to_vec();
+        let sent = decode::<Wide>(Codec::Protobuf, bytes).unwrap();
+        assert_eq!(sent, value);
+        sent
+    })
 }
 
 /// Generates numbers except NaN, which is not equal to itself.

@@ -11,7 +11,11 @@ use serde_json::{from_str, to_string};
 pub struct Job {
     job_id: u64,
     #[serde(skip)]
+    #[allow(deprecated)]
     secret: String,
+    #[serde(skip)]
+    #[not_sent]
+    cache: Option<std::time::Instant>,
     #[serde(flatten)]
     owner: Owner,
 }
@@ -51,10 +55,10 @@ shapes!(derived, derive(serde::Serialize, serde::Deserialize));
 
 #[cfg_attr(test, test)]
 fn main() {
-    let job = Job { job_id: 1, secret: "kept".into(), owner: Owner { name: "Ada".into() } };
+    let job = Job { job_id: 1, secret: "kept".into(), cache: Some(std::time::Instant::now()), owner: Owner { name: "Ada".into() } };
     assert_eq!(to_string(&job).unwrap(), r#"{"jobId":1,"NAME":"Ada"}"#);
     let jobs = JobsClient::new(Memory::new(JobsServer::new(())));
-    assert_eq!(block_on(jobs.echo(job.clone())).unwrap(), job);
+    assert_eq!(block_on(jobs.echo(job.clone())).unwrap(), Job { cache: None, ..job });
 
     for (text, is_valid) in [
         (r#""Empty""#, true),

@@ -1,6 +1,6 @@
 //! Finds the attributes of messages, fields and variants, and reports misplaced attributes.
 
-use syn::{Attribute, Data, Expr, ExprLit, Fields, Lit, Meta};
+use syn::{Attribute, Data, Expr, ExprLit, Fields, Lit, Meta, Path, Token, punctuated::Punctuated};
 
 use crate::message::errors::Errors;
 
@@ -34,7 +34,8 @@ pub(crate) fn is_helper(attribute: &Attribute) -> bool {
         .any(|helper| attribute.path().is_ident(helper))
 }
 
-const HELPERS: [&str; 7] = [
+const HELPERS: [&str; 8] = [
+    "not_sent",
     "convert",
     "tag",
     "unknown",
@@ -91,6 +92,23 @@ pub(super) fn refuse_proto_name(attrs: &[Attribute], errors: &mut Errors) {
             "fields and variants have the same names in protobuf as in Rust: rename the item, or remove this attribute",
         );
     }
+}
+
+pub(super) fn refuse_not_sent(attrs: &[Attribute], errors: &mut Errors) {
+    if let Some(attribute) = find(attrs, "not_sent") {
+        errors.add_at(attribute, "this attribute belongs on a field with a name");
+    }
+}
+
+/// Returns the members with `#[cfg]`, which `#[message]` has listed before the compiler removed any of them.
+pub(super) fn gated(attrs: &[Attribute]) -> Vec<Path> {
+    // The detail of an error has a second list, from its derive.
+    let lists = attrs
+        .iter()
+        .filter(|it| it.path().is_ident("message_gated"));
+    let lists =
+        lists.flat_map(|it| it.parse_args_with(Punctuated::<Path, Token![,]>::parse_terminated));
+    lists.flatten().collect()
 }
 
 pub(super) fn refuse_unknown(attrs: &[Attribute], errors: &mut Errors) {

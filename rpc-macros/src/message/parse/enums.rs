@@ -6,7 +6,9 @@ use syn::{
 };
 
 use super::{
-    attributes::{docs, find, flag, is_deprecated, refuse_proto_name, refuse_tag_and_unknown},
+    attributes::{
+        docs, find, flag, is_deprecated, refuse_not_sent, refuse_proto_name, refuse_tag_and_unknown,
+    },
     convert,
     fields::{fields_of, type_of},
     names::{Names, refuse_name},
@@ -44,6 +46,7 @@ pub(super) fn enum_of(
     for variant in &known {
         refuse_name(&variant.ident, errors);
         refuse_proto_name(&variant.attrs, errors);
+        refuse_not_sent(&variant.attrs, errors);
     }
     if known
         .iter()
@@ -110,6 +113,7 @@ fn numbers_of(
             ident: variant.ident.clone(),
             docs: docs(&variant.attrs),
             number,
+            is_chosen: variant.discriminant.is_some(),
             deprecated: is_deprecated(&variant.attrs),
         });
     }
@@ -195,6 +199,7 @@ fn oneof_of(
                 let field = &fields.unnamed[0];
                 refuse_tag_and_unknown(&field.attrs, "the value of a variant", errors);
                 convert::refuse(&field.attrs, errors);
+                refuse_not_sent(&field.attrs, errors);
                 let prost = type_of(field, errors);
                 if let Some(container) = Container::of(&field.ty).filter(|_| !prost) {
                     errors.add_at(
@@ -228,6 +233,7 @@ fn oneof_of(
             ident: variant.ident.clone(),
             docs: docs(&variant.attrs),
             tag,
+            is_chosen: find(&variant.attrs, "tag").is_some(),
             payload,
             deprecated: is_deprecated(&variant.attrs),
         });

@@ -4,7 +4,7 @@ use quote::quote;
 use syn::Type;
 
 use super::{
-    attributes::{docs, flag, is_deprecated, refuse_proto_name, refuse_unknown},
+    attributes::{docs, find, flag, is_deprecated, refuse_proto_name, refuse_unknown},
     convert::Conversion,
     names::{Names, refuse_name},
     reserved,
@@ -29,12 +29,13 @@ pub(super) fn fields_of<'a>(
             refuse_unknown(&field.attrs, errors);
             reserved::refuse(&field.attrs, errors);
             refuse_proto_name(&field.attrs, errors);
+            let is_sent = flag(&field.attrs, "not_sent", errors).is_none();
             let by = match Conversion::of(field, errors) {
                 Some(conversion) => {
                     let by = conversion.by();
                     quote!(convert::ConvertedField<#by, _>)
                 }
-                None if type_of(field, errors) => quote!(prost_field::ProstField<_>),
+                None if is_sent && type_of(field, errors) => quote!(prost_field::ProstField<_>),
                 None => quote!(Field),
             };
             let tag = tags.next(&field.attrs, &name(&ident), ident.span(), errors);
@@ -42,8 +43,10 @@ pub(super) fn fields_of<'a>(
                 ident,
                 docs: docs(&field.attrs),
                 tag,
+                is_chosen: find(&field.attrs, "tag").is_some(),
                 ty: field.ty.clone(),
                 by,
+                is_sent,
                 deprecated: is_deprecated(&field.attrs),
             })
         })

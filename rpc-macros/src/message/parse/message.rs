@@ -3,7 +3,9 @@
 use syn::{Data, DeriveInput, Error, Fields, Ident, LitStr, Result};
 
 use super::{
-    attributes::{docs, find, is_deprecated, is_helper, refuse_tag_and_unknown},
+    attributes::{
+        docs, find, gated, is_deprecated, is_helper, refuse_not_sent, refuse_tag_and_unknown,
+    },
     enums::enum_of,
     fields::{fields_of, refuse_borrowed},
     names::refuse_name,
@@ -33,6 +35,7 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
     }
     let proto_name = proto_name_of(input, &mut errors);
     refuse_tag_and_unknown(&input.attrs, "a type", &mut errors);
+    refuse_not_sent(&input.attrs, &mut errors);
     let kind = match &input.data {
         Data::Struct(data) => match &data.fields {
             Fields::Named(fields) => fields_of(fields.named.iter(), &mut errors).map(Kind::Struct),
@@ -83,6 +86,7 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
         reserved,
         deprecated: is_deprecated(&input.attrs),
         is_unit: matches!(&input.data, Data::Struct(data) if data.fields == Fields::Unit),
+        gated: gated(&input.attrs),
         kind,
     })
 }

@@ -2,6 +2,7 @@
 
 use proc_macro2::{Literal, TokenStream};
 use quote::quote;
+use syn::ReturnType;
 
 use super::common;
 use crate::{
@@ -59,7 +60,6 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
             &__rpc::methods(#marker::descriptor, [#(#methods,)*]);
         impl #marker {
             #[doc = "Returns the static description of the service: its names, messages and settings."]
-            #[must_use]
             #vis fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 &__SERVICE
             }
@@ -86,14 +86,16 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
             quote!(#request)
         }
     };
-    let messages = match &method.response {
-        Response::Nothing => quote!(#request),
-        Response::Message(ty, form) => {
-            let response = common::sent(ty, *form);
-            quote!(#request, #response)
-        }
-        Response::Stream(ty) => quote!(#request, #ty),
+    let response = match &method.response {
+        Response::Nothing => None,
+        Response::Message(ty, form) => Some(common::sent(ty, *form)),
+        Response::Stream(ty) => Some(quote!(#ty)),
     };
+    let messages = match &response {
+        Some(response) => quote!(#request, #response),
+        None => request,
+    };
+    let more_errors = response.and_then(|it| more_errors(method, &it));
     let docs = (!docs.is_empty()).then(|| quote!(.with_docs(#docs)));
     let argument = match &method.request {
         Request::Message {
@@ -111,7 +113,17 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
         .as_ref()
         .map(|_| quote!(.with_no_side_effects::<#messages>()));
     let settings = with_settings(settings);
-    quote!(#(#cfgs)* __rpc::#shape::<#messages>(#path) #docs #argument #error #no_side_effects #settings #deprecated)
+    quote!(#(#cfgs)* __rpc::#shape::<#messages>(#path) #docs #argument #error #more_errors #no_side_effects #settings #deprecated)
+}
+
+/// Names the errors that the signature does not spell out: that of an alias of `Result`, and that of a stream.
+fn more_errors(method: &Method, response: &TokenStream) -> Option<TokenStream> {
+    let ReturnType::Type(_, output) = &method.signature.output else {
+        return None;
+    };
+    let is_needed =
+        common::own_error(method).is_none() || matches!(method.response, Response::Stream(_));
+    is_needed.then(|| quote!(.with_response(__rpc::of!(#response, #output))))
 }
 
 fn with_settings(settings: &MethodSettings) -> TokenStream {

@@ -22,6 +22,7 @@ use super::{
     stream,
 };
 use crate::{
+    agreement::{Claim, Claimed},
     call::{Body, Codec, Delivery, Request, Response, Unsent},
     connection::ChannelState,
     connection::Destination,
@@ -234,7 +235,11 @@ impl<'a, L: Link> Call<'a, L> {
                 });
                 return Ok(());
             };
-            if !services.has(method.service()) {
+            // A request without a claim, such as one that a relay forwards, needs only the same layout.
+            if !services.has(method.service())
+                && (request.claimed != Claimed::Nothing
+                    || !services.has_fingerprint(method.service()))
+            {
                 return Err(Status::wrong_codec(method.path));
             }
         }
@@ -443,8 +448,18 @@ fn fits_lane(request: &Request) -> bool {
     };
     let head_bytes = request.method.path().len() + request.metadata.size_bytes() + HEAD_ROOM_BYTES;
     let method = request.method.descriptor();
+    let bytes = head_bytes + message.len();
     method.is_none_or(|method| method.shape == Shape::Unary)
-        && head_bytes + message.len() <= MAX_HEAD_BYTES
+        // Most calls leave room for any claim, and need not look theirs up.
+        && (bytes + Claim::MAX_BYTES <= MAX_HEAD_BYTES || bytes + claim_bytes(request) <= MAX_HEAD_BYTES)
+}
+
+/// Returns the size of the claim in the head of a request.
+#[cold]
+fn claim_bytes(request: &Request) -> usize {
+    request
+        .claim()
+        .map_or(0, |it| it.0.len() + Claim::FRAMING_BYTES)
 }
 
 /// Decodes the payload of a Response frame from a lane.

@@ -15,6 +15,7 @@ use super::{
 use crate::{
     call::{Delivery, GRACE, Request},
     connection::{Lifecycle, Phase},
+    link::services::Greeting,
     link::{
         io::{CloseCode, Link},
         limits::DEFAULT_MAX_CALLS,
@@ -24,7 +25,6 @@ use crate::{
     method::Priority,
     platform::{Instant, spawn},
     status::{Result, Status},
-    wire::Hello,
 };
 
 /// An open connection to a peer, shared by all clients of all its services. Clones are handles to the same connection.
@@ -100,7 +100,7 @@ impl<L: Link> Connection<L> {
     }
 
     /// Starts to call the client of an accepted connection, which has sent `hello`.
-    pub(crate) fn to_client(link: L, hello: Hello, served: Arc<CallCount>) -> Self {
+    pub(crate) fn to_client(link: L, hello: Greeting, served: Arc<CallCount>) -> Self {
         let state = State::new(
             link,
             LivenessConfig::default(),

@@ -16,6 +16,7 @@ use super::{
 use crate::call::encoding::{Encoding, listed};
 use crate::{
     call::Codec,
+    link::services::Greeting,
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
         lane::{Frames, LaneEnd, Outbox, Pump, SharedPump},
@@ -208,7 +209,7 @@ impl<L: Link> Frames for Responses<L> {
             FrameType::Pong => {
                 self.state.liveness.on_pong(header.id);
                 if !payload.is_empty() {
-                    self.state.on_hello(Hello::decode(payload)?);
+                    self.state.on_hello(Greeting::decode(payload)?);
                     self.state
                         .server_encodings
                         .get_or_init(|| listed(Hello::encodings(payload), Encoding::ALL).collect());

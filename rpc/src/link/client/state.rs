@@ -17,10 +17,12 @@ use super::{
 };
 use crate::{
     admission::Places,
+    agreement::Claimed,
     call::{Method, Request},
     code::Code,
     connection::{Destination, Lifecycle, Phase},
     dispatch::{Refused, Silent},
+    link::services::Greeting,
     link::{
         budget::Budget,
         io::{Broken, CloseCode, Link, REFUSED_CODE, UNKNOWN_PEER_CODE},
@@ -33,7 +35,7 @@ use crate::{
     platform::Padded,
     platform::lock,
     status::{OneLine, Result, Status},
-    wire::{Hello, MethodRef, RequestHead, WireError},
+    wire::{MethodRef, RequestHead, WireError},
 };
 use crate::{
     platform::{Instant, timeout},
@@ -148,15 +150,22 @@ impl<L: Link> State<L> {
         let timeout = request
             .deadline
             .map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let method = match (&request.method, self.services.get()) {
+        let shared = match (&request.method, self.services.get()) {
             (Method::Known(method), Some(services)) => services.method_ref(method),
-            (method, _) => MethodRef::Path(method.path()),
+            _ => None,
         };
+        let method = shared.unwrap_or_else(|| MethodRef::Path(request.method.path()));
         RequestHead::encode(method, timeout, request.priority, &request.metadata, out);
+        // The hello has shown that the server has the types of a shared method.
+        if (shared.is_none() || request.claimed == Claimed::Other)
+            && let Some(claim) = request.claim()
+        {
+            RequestHead::put_claim(&claim.0, out);
+        }
     }
 
     /// Handles a hello of the server: the first one, or a later one that announces a shutdown.
-    pub(super) fn on_hello(&self, hello: Hello) {
+    pub(super) fn on_hello(&self, Greeting { hello, ids }: Greeting) {
         if hello.draining {
             self.lifecycle
                 .enter(Phase::Draining(self.draining_status()));
@@ -164,7 +173,7 @@ impl<L: Link> State<L> {
         let max_calls = hello.max_calls.clamp(1, 1 << 20) as usize;
         if self
             .services
-            .set(RemoteServices::new(hello.services))
+            .set(RemoteServices::new(hello.services, ids))
             .is_ok()
         {
             self.places.set_limit(max_calls);

@@ -60,7 +60,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     reader.sizes = SizeLimits::new();
     outbox.put(Wake::Now, |out| {
         put_frame(out, FrameType::Pong, None, false, ping, |out| {
-            state.hello().encode(out);
+            state.put_hello(out);
             Hello::put_limits(state.sizes, out);
             if !Encoding::ALL.is_empty() {
                 Hello::put_encodings(&encoding::names(Encoding::ALL), out);
@@ -217,7 +217,8 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             return Ok(());
         };
         let (head, message) = wire::split_call(payload)?;
-        let head = RequestHead::decode_within(head, self.state.sizes)?;
+        let mut claim = &[][..];
+        let head = RequestHead::decode_with_claim(head, self.state.sizes, &mut claim)?;
         let place = match self.state.admit(calls, &head) {
             Ok(place) => place,
             Err(status) => {
@@ -232,7 +233,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         let target = (self.state.method(&head)?, deadline(&head));
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let body = Body::one(Bytes::copy_from_slice(message));
-        let request = self.state.request(target, head, codec, body);
+        let request = self.state.request(target, (head, claim), codec, body);
         let (state, deadline, priority) = (&self.state, request.deadline, self.priority);
         let reply = |is_new| {
             Ok(Reply {

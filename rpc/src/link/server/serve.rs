@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     dispatch::Dispatch,
+    link::services::Greeting,
     link::{
         budget::Peaks,
         drain::{Drain, drain_begins},
@@ -24,7 +25,7 @@ use crate::{
     },
     platform::{Instant, JoinSet, sleep, sleep_until},
     status::OneLine,
-    wire::{FrameType, Header, Hello, WireError},
+    wire::{FrameType, Header, WireError},
 };
 
 /// Serves one connection until the peer closes it, or until `drain` signals a shutdown and the calls in flight have ended.
@@ -261,12 +262,12 @@ async fn serve_stream<L: Link, D: Dispatch>(
                 return Box::pin(call).await;
             }
             FrameType::Ping => {
-                let hello = Hello::decode(&payload);
+                let hello = Greeting::decode(&payload);
                 // The payload refers to a received packet, which would stay in memory for as long as the lane.
                 drop(payload);
                 match hello {
                     Ok(hello) => {
-                        let priority = hello.priority;
+                        let priority = hello.hello.priority;
                         state.on_first_frame(Some(hello));
                         return lane::serve(state, send, reader, header.id, priority).await;
                     }

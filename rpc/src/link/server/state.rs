@@ -13,8 +13,10 @@ use super::{
 };
 use crate::{
     admission::Rank,
+    agreement::Claim,
     call::{Body, Codec, Method, Request},
     dispatch::Dispatch,
+    link::services::Greeting,
     link::{
         budget::Budget,
         compression::{self, Served},
@@ -40,7 +42,7 @@ use crate::{platform::Instant, size_limits::SizeLimits};
 )]
 pub(crate) enum Direction {
     /// The first frame decides. The function receives the hello, if it contains an offer.
-    Unknown(Box<dyn FnOnce(Option<Hello>) -> Self + Send>),
+    Unknown(Box<dyn FnOnce(Option<Greeting>) -> Self + Send>),
     /// Only the peer calls.
     Forward,
     /// The peer has dialled, and takes calls too. The function returns whether such calls are in flight.
@@ -122,9 +124,9 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     /// Handles the first frame of a stream. The lock keeps other streams from starting a handler
     /// before the first of these frames has taken effect.
-    pub(super) fn on_first_frame(&self, hello: Option<Hello>) {
-        let offer = hello.filter(|hello| hello.max_calls > 0);
-        let is_withdrawn = offer.as_ref().is_some_and(|it| it.draining);
+    pub(super) fn on_first_frame(&self, hello: Option<Greeting>) {
+        let offer = hello.filter(|it| it.hello.max_calls > 0);
+        let is_withdrawn = offer.as_ref().is_some_and(|it| it.hello.draining);
         let mut direction = self.direction();
         *direction = match std::mem::replace(&mut *direction, Direction::Forward) {
             Direction::Unknown(begin) => begin(offer),
@@ -141,7 +143,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     pub(super) fn request(
         &self,
         (method, deadline): (Method, Option<Instant>),
-        head: RequestHead<'_>,
+        (head, claim): (RequestHead<'_>, &[u8]),
         codec: Codec,
         body: Body,
     ) -> Request {
@@ -155,6 +157,9 @@ impl<L: Link, D: Dispatch> State<L, D> {
         };
         if let Some(known) = known {
             request.resolve_to(known);
+        }
+        if !claim.is_empty() {
+            request.set_claim(Some(Claim::received(claim)));
         }
         request
     }
@@ -178,12 +183,14 @@ impl<L: Link, D: Dispatch> State<L, D> {
         }
     }
 
-    /// Returns the first hello to the client. It is created on demand, so that a connection does not store the names of all services.
-    pub(super) fn hello(&self) -> Hello {
-        Hello {
+    /// Appends the first hello to the client. It is created on demand, so that a connection does not store the names of all services.
+    pub(super) fn put_hello(&self, out: &mut bytes::BytesMut) {
+        let hello = Hello {
             services: self.services.names(),
             ..self.hello_without_services()
-        }
+        };
+        hello.encode(out);
+        Hello::put_service_ids(self.services.ids(), out);
     }
 
     fn hello_without_services(&self) -> Hello {

@@ -32,7 +32,8 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let Some(codec) = header.codec else {
         return;
     };
-    let active = match RequestHead::decode_within(&head, state.sizes) {
+    let mut claim = &[][..];
+    let active = match RequestHead::decode_with_claim(&head, state.sizes, &mut claim) {
         Ok(_) if header.id.0 == [0; 16] => Err(WireError::RequestId),
         Ok(head) => {
             // Checked first, so that the call itself does not count.
@@ -70,7 +71,12 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         }
     };
     let mut request = match state.method(&head) {
-        Ok(method) => state.request((method, deadline(&head)), head, codec, Body::empty()),
+        Ok(method) => state.request(
+            (method, deadline(&head)),
+            (head, claim),
+            codec,
+            Body::empty(),
+        ),
         Err(error) => {
             writer.reset(StreamCode::Protocol);
             return state.break_protocol(&error);

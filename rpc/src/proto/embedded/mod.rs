@@ -1,6 +1,8 @@
 //! Values of any serde type inside of a message, in a format of their own.
 
 mod meter;
+#[cfg(feature = "json")]
+mod nulled;
 mod wrapper;
 
 pub(crate) use meter::lend;

@@ -16,15 +16,19 @@ use serde::{
 };
 
 use super::meter::{Metered, lend};
+#[cfg(feature = "json")]
+use super::nulled::nulled;
 use crate::proto::{
     Budget, DecodeError, Input, Schema, Value, ValueType,
     encode::{refuse, slice},
+    outline::Nature,
 };
 
 /// Sends any serde type as JSON text, which every language can read. In the `.proto` file, the value is a `string`.
 ///
 /// The wrapper can be an argument, a result, the item of a stream, or a field. The attributes of serde determine which versions of `T` are
-/// compatible. A missing field is read as `null`. JSON has no NaN and no infinity: they are written as `null`.
+/// compatible. A missing field is read as `null`. A value that JSON would change fails its call: NaN, an infinity, and a `Some`
+/// around a value that is written as `null`, such as `Some(None)`.
 ///
 /// The value counts towards the [limits](mod@crate::message#limits) of its message. Memory that a type allocates without reading from
 /// the deserializer is not counted. This includes the second pass of `#[serde(flatten)]`, `#[serde(tag)]` and `#[serde(untagged)]`.
@@ -39,6 +43,9 @@ pub struct Json<T>(pub T);
 ///
 /// Postcard sends no names, so **both peers must have the same definition of `T`**. Use `Json` for types that change between versions, and
 /// for types with `#[serde(flatten)]`, `#[serde(tag)]`, `#[serde(untagged)]` or `#[serde(skip_serializing_if)]`.
+///
+/// Do not use it for an enum with `#[serde(skip)]` on a variant that is not the last one. serde counts that variant when it writes, but not
+/// when it reads, so **each later variant arrives as the one after it**.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Postcard<T>(pub T);
 
@@ -53,8 +60,18 @@ trait Format: Sized {
 #[cfg(feature = "json")]
 impl<T: Serialize + DeserializeOwned> Format for Json<T> {
     fn write(&self) -> Result<Vec<u8>, &'static str> {
-        serde_json::to_vec(&self.0)
-            .map_err(|_| "a value has no form in JSON, for example a map whose keys are neither strings nor numbers")
+        let text = serde_json::to_vec(&self.0)
+            .map_err(|_| "a value has no form in JSON, for example a map whose keys are neither strings nor numbers")?;
+        let has_null = str::from_utf8(&text).is_ok_and(|it| it.contains("null"));
+        let written = if has_null { nulled(&self.0) } else { 0 };
+        // A type can restore such values with functions of its own, so only reading the text proves a loss.
+        if written > 0 && !serde_json::from_slice(&text).is_ok_and(|it: T| nulled(&it) == written) {
+            return Err(
+                "JSON has only `null` for NaN, an infinity, or a `Some` around a value such as `None`, so the value would \
+                        arrive changed: use `Postcard<T>` or a `#[message]` type",
+            );
+        }
+        Ok(text)
     }
 
     fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -145,7 +162,7 @@ macro_rules! wrapper {
             }
 
             fn value_type(_: &mut Schema) -> ValueType {
-                ValueType::scalar(Type::$protobuf, stringify!($wrapper))
+                ValueType::scalar(Type::$protobuf, stringify!($wrapper)).with(Nature::$wrapper)
             }
 
             fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {

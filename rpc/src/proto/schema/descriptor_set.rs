@@ -104,6 +104,10 @@ impl DescriptorSet {
         }
     }
 
+    pub(super) fn files(&self) -> &[FileDescriptorProto] {
+        &self.files
+    }
+
     /// Returns whether the set contains this file.
     pub(super) fn declares(&self, file: &str) -> bool {
         self.files.iter().any(|it| it.name() == file)

@@ -18,6 +18,7 @@ mod descriptor_set;
 mod docs;
 mod encoded;
 mod error;
+mod outlines;
 mod print;
 mod set;
 mod types;
@@ -27,10 +28,11 @@ pub use descriptor::{MethodInfo, ServiceInfo};
 pub use encoded::EncodedFiles;
 pub(crate) use encoded::Originals;
 pub use error::SchemaError;
+pub(crate) use outlines::outlines;
 pub use print::print;
 pub(crate) use set::partition;
 pub use set::{file, file_set, text, texts};
 pub use types::{
-    Describe, FieldInfo, FieldType, NumberInfo, Reserved, Schema, TypeBody, TypeInfo, ValueType,
-    VariantInfo, VariantPayload,
+    Describe, FieldInfo, FieldType, Note, NumberInfo, Reserved, Schema, TypeBody, TypeInfo,
+    ValueType, VariantInfo, VariantPayload,
 };

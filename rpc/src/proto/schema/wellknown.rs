@@ -49,6 +49,12 @@ pub(super) fn file(name: &str) -> Option<FileDescriptorProto> {
     })
 }
 
+/// Returns the descriptors of all files.
+pub(super) fn files() -> Vec<FileDescriptorProto> {
+    let names = FILES.iter().map(|(name, _)| *name).chain([STRUCT]);
+    names.filter_map(file).collect()
+}
+
 /// Returns the file options, which locate the generated code in other languages.
 fn options(file: &str) -> FileOptions {
     let (_, name) = file.rsplit_once('/').unwrap_or(("", file));

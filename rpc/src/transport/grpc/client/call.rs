@@ -6,7 +6,8 @@ use std::{
     future::{poll_fn, ready},
     mem,
     pin::Pin,
-    sync::Arc,
+    ptr,
+    sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -27,11 +28,12 @@ use crate::{
     codec::Codec,
     dispatch::BoxFuture,
     metadata::Metadata,
+    registry::Registry,
     status::{Result, Status},
     transport::grpc::{
         http2::ReceivedBody,
         protocol::{
-            Inbound, Next, Outbound, PREFIX_BYTES, Responses, Side,
+            Inbound, Next, Outbound, PREFIX_BYTES, Responses, Side, claim,
             encoding::{self, Encoding},
             headers::{
                 self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, PRIORITY, is_grpc,
@@ -162,9 +164,10 @@ fn head(
     }
     *head.version_mut() = http::Version::HTTP_2;
     let headers = head.headers_mut();
-    headers.reserve(3 + request.metadata.len());
-    headers.insert(TE, HeaderValue::from_static("trailers"));
+    headers.reserve(4 + request.metadata.len());
+    // Our servers look for the content type several times, and begin with the first header.
     headers.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
+    headers.insert(TE, const { HeaderValue::from_static("trailers") });
     let mut deadline = None;
     if let Some(at) = request.deadline {
         let timeout = at.saturating_duration_since(Instant::now());
@@ -194,6 +197,7 @@ fn head(
         let name = priority_name(request.priority);
         headers.insert(PRIORITY, HeaderValue::from_static(name));
     }
+    claim::write(request, headers);
     headers::write(&request.metadata, headers);
     let pending = PendingCall {
         method: request.method.clone(),
@@ -206,19 +210,25 @@ fn head(
 }
 
 fn uri(method: &Method, origin: &Origin) -> Result<Uri> {
-    let path = match method {
-        Method::Known(method) => Bytes::from_static(method.path.as_bytes()),
+    static PARSED: Registry<usize, OnceLock<Option<PathAndQuery>>> = Registry::new();
+    let parsed = method.descriptor().and_then(|method| {
+        let parse = || PathAndQuery::from_maybe_shared(Bytes::from_static(method.path.as_bytes()));
+        PARSED
+            .of(ptr::from_ref(method).addr())
+            .get_or_init(|| parse().ok())
+            .clone()
+    });
+    let path = match (parsed, method.path()) {
+        (Some(parsed), _) => parsed,
         // `http` would drop the fragment, and another method would answer.
-        Method::Path(path) if path.contains('#') => {
+        (None, path) if path.contains('#') => {
             return Err(Status::unimplemented(format!(
                 "{path:?} is not a path: it contains `#`"
             )));
         }
-        Method::Path(path) => Bytes::copy_from_slice(path.as_bytes()),
+        (None, path) => PathAndQuery::try_from(path)
+            .map_err(|error| Status::unimplemented(format!("{path:?} is not a path: {error}")))?,
     };
-    let path = PathAndQuery::from_maybe_shared(path).map_err(|error| {
-        Status::unimplemented(format!("{:?} is not a path: {error}", method.path()))
-    })?;
     let mut parts = http::uri::Parts::default();
     parts.path_and_query = Some(path);
     parts.scheme.clone_from(&origin.scheme);

@@ -29,19 +29,23 @@ pub(crate) const PRIORITY: HeaderName = HeaderName::from_static("blixard-priorit
 /// Marks a status of a call that no handler has seen. See [`Status::was_accepted`](crate::Status::was_accepted).
 pub(crate) const NOT_ACCEPTED: HeaderName = HeaderName::from_static("blixard-not-accepted");
 
+/// The claim of a client about the types of its call, in base64.
+pub(crate) const SCHEMA: HeaderName = HeaderName::from_static("blixard-schema");
+
 /// Content type of all gRPC messages that this crate sends.
 pub(crate) const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Headers that are not metadata, in addition to the names that [`Metadata`] reserves.
-static OWN: [HeaderName; 8] = [
+static OWN: [HeaderName; 9] = [
+    GRPC_STATUS,
     GRPC_TIMEOUT,
     GRPC_ENCODING,
     GRPC_ACCEPT_ENCODING,
-    GRPC_STATUS,
     GRPC_MESSAGE,
     GRPC_DETAILS,
     PRIORITY,
     NOT_ACCEPTED,
+    SCHEMA,
 ];
 
 /// Common headers among those that [`Metadata`] reserves.
@@ -61,6 +65,44 @@ pub(crate) fn find<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a 
     headers
         .iter()
         .find_map(|(key, value)| (key == name).then_some(value))
+}
+
+/// The first value of each header that describes a request.
+#[derive(Default)]
+pub(crate) struct OfRequest<'a> {
+    pub(crate) timeout: Option<&'a HeaderValue>,
+    pub(crate) encoding: Option<&'a HeaderValue>,
+    pub(crate) priority: Option<&'a HeaderValue>,
+    pub(crate) schema: Option<&'a HeaderValue>,
+    pub(crate) user_agent: Option<&'a HeaderValue>,
+    pub(crate) accept_encoding: Option<&'a HeaderValue>,
+    /// Whether other headers may be metadata.
+    pub(crate) has_others: bool,
+}
+
+impl<'a> OfRequest<'a> {
+    /// Finds all of them in one pass.
+    #[inline]
+    pub(crate) fn find(headers: &'a HeaderMap) -> Self {
+        let mut found = Self::default();
+        for (name, value) in headers {
+            let place = match name.as_str() {
+                "blixard-schema" => &mut found.schema,
+                "grpc-timeout" => &mut found.timeout,
+                "grpc-encoding" => &mut found.encoding,
+                "blixard-priority" => &mut found.priority,
+                "user-agent" => &mut found.user_agent,
+                "grpc-accept-encoding" => &mut found.accept_encoding,
+                "content-type" | "te" => continue,
+                _ => {
+                    found.has_others = true;
+                    continue;
+                }
+            };
+            place.get_or_insert(value);
+        }
+        found
+    }
 }
 
 /// Reads the metadata in a header block. Headers that cannot be metadata are ignored, as the gRPC specification requires.

@@ -1,5 +1,6 @@
 //! The gRPC protocol over HTTP: message framing and compression, headers, timeouts and trailers. Clients and servers share it.
 
+pub(super) mod claim;
 mod compression;
 mod frame;
 pub(super) mod headers;

@@ -25,6 +25,7 @@ use crate::size_limits::SizeLimits;
 use crate::{
     admission::Accounts,
     admission::{Account, Quota},
+    agreement::{Claim, Claimed},
     call::Subscribed,
     call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
     codec::Codec,
@@ -37,10 +38,10 @@ use crate::{
         config::{MAX_INBOUND_BYTES, MIN_RESERVED_BYTES},
         http2::ReceivedBody,
         protocol::{
-            Inbound, Outbound, Requests, Side,
+            Inbound, Outbound, Requests, Side, claim,
             encoding::{self, Encoding},
             headers::{
-                self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, PRIORITY, priority_name,
+                self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, OfRequest, priority_name,
             },
             status, timeout,
         },
@@ -203,6 +204,9 @@ where
         }
     };
     let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
+    let accepted = (head.accepts_encodings)
+        .then(|| headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING))
+        .flatten();
     let mut request = head.into_request(peer, Body::empty());
     if let Some(subscribed) = parts.extensions.remove::<Subscribed>() {
         request.set_extension(subscribed);
@@ -210,7 +214,6 @@ where
     if !parts.extensions.is_empty() {
         request.set_extension(parts.extensions);
     }
-    let accepted = headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING);
     let responses = options.response_encoding(accepted);
     // A service of tonic, or the server behind a relay, decides itself whether it compresses.
     // So does a router within another server.
@@ -348,6 +351,8 @@ pub(super) struct Head {
     pub(super) limit_bytes: usize,
     sizes: SizeLimits,
     extensions: Extensions,
+    claim: (Claimed, Option<Claim>),
+    accepts_encodings: bool,
 }
 
 pub(super) enum Refusal {
@@ -375,9 +380,9 @@ impl Head {
         let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
         let known = dispatch.resolve(path);
         let method = known.map_or_else(|| Method::Path(path.into()), Method::Known);
-        let deadline = deadline(block, &method)?;
-        let encoding = headers::find(block, &GRPC_ENCODING);
-        let encoding = match encoding.map(HeaderValue::as_bytes) {
+        let found = OfRequest::find(block);
+        let deadline = deadline_of(found.timeout, &method)?;
+        let encoding = match found.encoding.map(HeaderValue::as_bytes) {
             None | Some(b"identity") => None,
             Some(name) => Some(encoding::find(name, &options.accept).ok_or_else(|| {
                 Refusal::Encoding(
@@ -392,11 +397,15 @@ impl Head {
                 )
             })?),
         };
-        let metadata =
-            headers::read(block).map_err(|unreadable| unreadable.status(method.path()))?;
+        let metadata = if found.has_others {
+            headers::read(block).map_err(|unreadable| unreadable.status(method.path()))?
+        } else {
+            Metadata::new()
+        };
         let (sizes, request_bytes) = options.sizes(dispatch.size_limits());
         check_metadata(&metadata, sizes, method.path(), "request")?;
-        let priority = headers::find(block, &PRIORITY)
+        let priority = found
+            .priority
             .and_then(|value| priority(value.as_bytes()))
             .or_else(|| known.map(|known| known.priority))
             .unwrap_or_default();
@@ -409,7 +418,9 @@ impl Head {
             encoding,
             limit_bytes: limit_bytes.min(request_bytes),
             sizes,
-            extensions: callers.extensions(uri, block),
+            extensions: callers.extensions(uri, block, found.user_agent),
+            accepts_encodings: found.accept_encoding.is_some(),
+            claim: claim::read(block, found.schema, known),
         })
     }
 
@@ -422,8 +433,12 @@ impl Head {
             peer,
             sizes: self.sizes,
             extensions: self.extensions,
+            claimed: self.claim.0,
             ..Request::of(self.method, Codec::Protobuf, self.priority, body)
         };
+        if let claim @ Some(_) = self.claim.1 {
+            request.set_claim(claim);
+        }
         if let Some(known) = known {
             // Resolved here rather than by the router, since the method's deadline also limits the time for sending the response.
             request.resolve_to(known);
@@ -437,7 +452,12 @@ impl Head {
 /// # Errors
 /// Returns `INTERNAL` if the timeout is malformed, and `DEADLINE_EXCEEDED` if it is zero.
 pub(crate) fn deadline(block: &HeaderMap, method: &Method) -> Result<Option<Instant>> {
-    let Some(value) = headers::find(block, &GRPC_TIMEOUT) else {
+    deadline_of(headers::find(block, &GRPC_TIMEOUT), method)
+}
+
+#[inline]
+fn deadline_of(timeout: Option<&HeaderValue>, method: &Method) -> Result<Option<Instant>> {
+    let Some(value) = timeout else {
         return Ok(None);
     };
     let timeout = timeout::parse(value.as_bytes()).map_err(|timeout::Malformed| {

@@ -6,10 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use http::{
-    HeaderMap, HeaderValue, Uri,
-    header::{HOST, USER_AGENT},
-};
+use http::{HeaderMap, HeaderValue, Uri, header::HOST};
 use tonic::transport::server::{self as tonic_server, Connected};
 
 use crate::{
@@ -35,13 +32,17 @@ impl Callers {
     }
 
     #[inline]
-    pub(super) fn extensions(&self, uri: &Uri, block: &HeaderMap) -> Extensions {
-        let header = |name| find(block, name).map(HeaderValue::as_bytes);
+    pub(super) fn extensions(
+        &self,
+        uri: &Uri,
+        block: &HeaderMap,
+        user_agent: Option<&HeaderValue>,
+    ) -> Extensions {
         let authority = uri
             .authority()
             .map(|it| it.as_str().as_bytes())
-            .or_else(|| header(&HOST));
-        let user_agent = header(&USER_AGENT);
+            .or_else(|| find(block, &HOST).map(HeaderValue::as_bytes));
+        let user_agent = user_agent.map(HeaderValue::as_bytes);
         let create = || {
             let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
             let caller = HttpCaller {

@@ -9,7 +9,7 @@ use std::{
 use rustc_hash::FxBuildHasher;
 
 /// A tree in which the bits of a key's hash select the branches. Peers must not be able to choose the keys.
-pub(super) struct Registry<K, V>(OnceLock<Box<Node<K, V>>>);
+pub(crate) struct Registry<K, V>(OnceLock<Box<Node<K, V>>>);
 
 struct Node<K, V> {
     key: K,
@@ -19,7 +19,7 @@ struct Node<K, V> {
 
 impl<K: Copy + Eq + Hash, V: Default> Registry<K, V> {
     /// Returns the value of a key. The first call for a key adds the default value.
-    pub(super) fn of(&self, key: K) -> &V {
+    pub(crate) fn of(&self, key: K) -> &V {
         let (mut tree, mut hash) = (self, FxBuildHasher.hash_one(key));
         loop {
             let node = tree.0.get_or_init(|| {
@@ -37,13 +37,19 @@ impl<K: Copy + Eq + Hash, V: Default> Registry<K, V> {
     }
 
     /// Returns all entries, in no particular order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (K, &V)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (K, &V)> {
         let mut nodes = Vec::from_iter(self.0.get());
         iter::from_fn(move || {
             let node = nodes.pop()?;
             nodes.extend(node.children.iter().filter_map(|child| child.0.get()));
             Some((node.key, &node.value))
         })
+    }
+}
+
+impl<K, V> Registry<K, V> {
+    pub(crate) const fn new() -> Self {
+        Self(OnceLock::new())
     }
 }
 

@@ -1,0 +1,78 @@
+//! Generates the facts about a type's numbers that its comparison with a peer's type needs.
+
+use proc_macro2::{Literal, TokenStream};
+use quote::quote;
+use syn::Ident;
+
+use super::model::{Field, Kind, Message, Payload, name, snake};
+
+/// Generates the constant `NOTES`, unless the type has none.
+pub(super) fn notes(message: &Message) -> Option<TokenStream> {
+    let mut notes = Notes {
+        message,
+        all: Vec::new(),
+    };
+    match &message.kind {
+        Kind::Struct(fields) => notes.fields(0, None, fields),
+        Kind::Oneof { variants, .. } => {
+            let members = variants
+                .iter()
+                .map(|it| (&it.ident, it.tag as i32, it.is_chosen));
+            notes.add(0, None, members.collect(), name);
+            for variant in variants {
+                if let Payload::Fields { fields, .. } = &variant.payload {
+                    notes.fields(variant.tag, Some(&variant.ident), fields);
+                }
+            }
+        }
+        Kind::Enum { numbers, .. } => {
+            let members = numbers
+                .iter()
+                .map(|it| (&it.ident, it.number, it.is_chosen));
+            notes.add(0, None, members.collect(), |it| snake(it).to_uppercase());
+        }
+        Kind::Newtype { .. } => {}
+    }
+    let all = notes.all;
+    (!all.is_empty())
+        .then(|| quote!(const NOTES: &'static [__rpc::Note] = &[#(__rpc::Note::#all),*];))
+}
+
+struct Notes<'a> {
+    message: &'a Message,
+    all: Vec<TokenStream>,
+}
+
+impl Notes<'_> {
+    fn fields(&mut self, tag: u32, variant: Option<&Ident>, fields: &[Field]) {
+        let members = fields
+            .iter()
+            .map(|it| (&it.ident, it.tag as i32, it.is_chosen));
+        self.add(tag, variant, members.collect(), name);
+    }
+
+    /// Adds the notes of the type's members, or of the fields of its variant with this tag.
+    fn add(
+        &mut self,
+        tag: u32,
+        variant: Option<&Ident>,
+        members: Vec<(&Ident, i32, bool)>,
+        text: fn(&Ident) -> String,
+    ) {
+        let tag = Literal::u32_unsuffixed(tag);
+        for (_, number, _) in members.iter().filter(|(.., is_chosen)| *is_chosen) {
+            let number = Literal::i32_unsuffixed(*number);
+            self.all.push(quote!(Chosen(#tag, #number)));
+        }
+        for path in &self.message.gated {
+            let mut names = path.segments.iter().rev().map(|it| &it.ident);
+            if let Some(member) = names.next()
+                && names.next() == variant
+                && members.iter().all(|it| it.0 != member)
+            {
+                let text = text(member);
+                self.all.push(quote!(Gated(#tag, #text)));
+            }
+        }
+    }
+}

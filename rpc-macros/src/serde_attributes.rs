@@ -1,0 +1,127 @@
+//! Warnings for attributes of serde that make a reader expect another result of a call than it has.
+
+use proc_macro2::TokenStream;
+use quote::{format_ident, quote, quote_spanned};
+use syn::{
+    Attribute, Data, DeriveInput, Fields, Meta, Token, punctuated::Punctuated, spanned::Spanned,
+};
+
+/// Generates a warning for each such attribute of a type that derives serde's traits itself.
+pub(crate) fn warnings(input: &DeriveInput) -> TokenStream {
+    let mut out = TokenStream::new();
+    if allows_deprecated(&input.attrs) {
+        return out;
+    }
+    check(&input.attrs, Place::Type, &mut out);
+    match &input.data {
+        Data::Struct(data) => check_fields(&data.fields, &mut out),
+        Data::Enum(data) => {
+            for variant in &data.variants {
+                let holds_status =
+                    |it: &Attribute| settings(it, "rpc").any(|it| it.path().is_ident("status"));
+                if has(&variant.attrs, "unknown")
+                    || variant.attrs.iter().any(holds_status)
+                    || allows_deprecated(&variant.attrs)
+                {
+                    continue;
+                }
+                check(&variant.attrs, Place::Variant, &mut out);
+                check_fields(&variant.fields, &mut out);
+            }
+        }
+        Data::Union(_) => {}
+    }
+    out
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    Type,
+    Variant,
+    NamedField,
+    Value,
+}
+
+fn check_fields(fields: &Fields, out: &mut TokenStream) {
+    for field in fields.iter().filter(|it| !has(&it.attrs, "not_sent")) {
+        let place = if field.ident.is_some() {
+            Place::NamedField
+        } else {
+            Place::Value
+        };
+        check(&field.attrs, place, out);
+    }
+}
+
+fn check(attrs: &[Attribute], place: Place, out: &mut TokenStream) {
+    if allows_deprecated(attrs) {
+        return;
+    }
+    for setting in attrs.iter().flat_map(|it| settings(it, "serde")) {
+        let Some((key, effect)) = setting.path().get_ident().zip(effect(&setting, place)) else {
+            continue;
+        };
+        let note = format!(
+            "`#[serde({key})]` has no effect on calls: {effect} `#[allow(deprecated)]` on the same item"
+        );
+        // A stable compiler lets a macro warn only of a deprecated item. Programs that deny all warnings keep compiling.
+        let name = format_ident!("SERDE_{}", key.to_string().to_uppercase());
+        let used = format_ident!("{name}", span = setting.span());
+        let used = quote_spanned!(setting.span()=> #used);
+        out.extend(quote! {
+            #[warn(warnings)]
+            const _: () = {
+                #[deprecated(note = #note)]
+                const #name: () = ();
+                #used
+            };
+        });
+    }
+}
+
+/// Returns the result of a call, and the advice up to the attribute that accepts this result.
+fn effect(setting: &Meta, place: Place) -> Option<&'static str> {
+    let key = setting.path().get_ident()?.to_string();
+    let has_value = matches!(setting, Meta::NameValue(_));
+    Some(match (&*key, place) {
+        ("skip" | "skip_serializing" | "skip_deserializing", Place::NamedField) => {
+            "this field is sent; to skip it, write `#[not_sent]`; to send it, write"
+        }
+        ("skip" | "skip_serializing" | "skip_deserializing", Place::Value) => {
+            "this value is sent; to skip it, make it a named field with `#[not_sent]`; to send it, write"
+        }
+        ("skip" | "skip_serializing" | "skip_deserializing", Place::Variant) => {
+            "this variant is sent; to keep its data back, write `#[not_sent]` on its fields; to send it, write"
+        }
+        ("default", Place::Type) => DEFAULT,
+        ("default", _) if has_value => DEFAULT,
+        ("with" | "serialize_with" | "deserialize_with" | "into" | "from" | "try_from", _) => {
+            "the value is sent as it is, without this conversion; to convert or to check a field, write `#[convert(..)]`; to accept this, write"
+        }
+        ("other", Place::Variant) => {
+            "variants of newer peers do not become this one; for that, write `#[unknown]`; to accept this, write"
+        }
+        _ => return None,
+    })
+}
+
+fn settings(attr: &Attribute, name: &str) -> impl Iterator<Item = Meta> + use<> {
+    let all = attr
+        .path()
+        .is_ident(name)
+        .then(|| attr.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated));
+    all.into_iter().flatten().flatten()
+}
+
+fn allows_deprecated(attrs: &[Attribute]) -> bool {
+    attrs
+        .iter()
+        .flat_map(|it| settings(it, "allow"))
+        .any(|it| it.path().is_ident("deprecated"))
+}
+
+fn has(attrs: &[Attribute], name: &str) -> bool {
+    attrs.iter().any(|it| it.path().is_ident(name))
+}
+
+const DEFAULT: &str = "a field that an older peer does not send is zero or empty; to notice that, use an `Option`; to accept this, write";

@@ -1,0 +1,101 @@
+//! [`Verdicts`]: the results of a server's comparisons with the outlines of its clients.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
+
+use super::{
+    claim::{Claim, Id},
+    declared::Declared,
+};
+use crate::{
+    platform::lock,
+    proto::outline::{MAX_OUTLINE_BYTES, Outline, conflict, identify},
+};
+
+/// The decision about a call.
+#[derive(Clone, Debug)]
+pub(crate) enum Verdict {
+    /// Each value arrives as it was sent, or fails its call.
+    Agrees,
+    /// A value could be misread, for this reason.
+    Conflicts(Arc<str>),
+    /// The server needs the outline.
+    Unknown,
+}
+
+/// The latest verdicts of one server, by the id of the client's outline.
+#[derive(Debug, Default)]
+pub(crate) struct Verdicts(Mutex<VecDeque<(Id, Verdict)>>);
+
+impl Verdicts {
+    /// Compares the claim of a client with the types of the server's method.
+    pub(crate) fn judge(&self, claim: &Claim, own: &Declared) -> Verdict {
+        // The claim may have a later format, or belong to another method: a proxy may have changed the
+        // path, or a handler of another framework may have passed its metadata on.
+        let Some((purpose @ Claim::ID..=Claim::AGAIN, id, outline)) = claim.parts() else {
+            return Verdict::Agrees;
+        };
+        if *id == own.id || id[..4] != own.id[..4] {
+            return Verdict::Agrees;
+        }
+        if let Some((_, verdict)) = lock(&self.0).iter().find(|it| it.0 == *id) {
+            return verdict.clone();
+        }
+        if purpose == Claim::ID {
+            return Verdict::Unknown;
+        }
+        if outline.is_empty() {
+            return Verdict::Conflicts(too_large().into());
+        }
+        // The id is checked, so that no client can cause a verdict about the outline of another.
+        let decoded = Outline::decode(outline);
+        let Some((client, _)) = decoded.filter(|it| identify(&outline[..it.1]) == id[4..]) else {
+            return Verdict::Conflicts(MALFORMED.into());
+        };
+        let conflict = conflict(&client, &own.outline);
+        let verdict = conflict.map_or(Verdict::Agrees, |it| Verdict::Conflicts(it.into()));
+        let mut latest = lock(&self.0);
+        latest.truncate(MAX_VERDICTS - 1);
+        latest.push_front((*id, verdict.clone()));
+        verdict
+    }
+}
+
+/// Compares any bytes as an outline with that of a method, in both roles. Returns the conflicts.
+#[cfg(feature = "fuzzing")]
+#[must_use]
+pub fn judge_outline(bytes: &[u8], method: &crate::method::MethodDescriptor) -> Vec<String> {
+    let (Some((outline, _)), Some(own)) = (Outline::decode(bytes), Declared::of(method)) else {
+        return Vec::new();
+    };
+    let again =
+        Outline::decode(&outline.encode().bytes).expect("an encoded outline can be decoded");
+    assert_eq!(again.0.types, outline.types);
+    let both = [
+        conflict(&outline, &own.outline),
+        conflict(&own.outline, &outline),
+    ];
+    both.into_iter().flatten().collect()
+}
+
+/// Returns the outline that a client of this method sends.
+#[cfg(feature = "fuzzing")]
+#[must_use]
+pub fn outline_of(method: &crate::method::MethodDescriptor) -> Vec<u8> {
+    Declared::of(method).map_or_else(Vec::new, |it| it.outline.encode().bytes)
+}
+
+fn too_large() -> String {
+    format!(
+        "the client's schema of this method is too large for a comparison (`MAX_OUTLINE_BYTES` is \
+         {MAX_OUTLINE_BYTES} bytes; over gRPC about 11000, or 5000 for a request stream or a one-way call); \
+         run the same version on both sides, or split the method's types"
+    )
+}
+
+const MALFORMED: &str = "the server cannot read the client's schema; upgrade the server";
+
+/// Number of verdicts that the server of one service remembers. A forgotten verdict costs a client one round trip.
+const MAX_VERDICTS: usize = 256;

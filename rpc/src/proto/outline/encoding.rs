@@ -1,0 +1,257 @@
+//! The form in which a client sends an [`Outline`]. PROTOCOL.md draws it.
+//!
+//! The structure contains names as hashes, so that large schemas fit into a header. The texts of the
+//! names follow the structure as far as there is room.
+
+use std::collections::HashSet;
+
+use prost::encoding::{decode_varint, encode_varint};
+use prost_types::field_descriptor_proto::Type;
+use uuid::Uuid;
+
+use super::{
+    model::{Declaration, Form, Member, Name, Numbering, Outline},
+    rules::{Cardinality, FieldKind, Nature, ValueKind},
+};
+
+/// An encoded outline.
+pub(crate) struct Encoded {
+    pub(crate) bytes: Vec<u8>,
+    /// Length of the part before the texts.
+    pub(crate) structure_bytes: usize,
+}
+
+impl Outline {
+    pub(crate) fn encode(&self) -> Encoded {
+        let mut out = Writer::default();
+        out.number(self.types.len());
+        out.number(self.request);
+        out.number(self.response);
+        out.list(&self.errors, |out, (name, declaration)| {
+            out.bytes.extend(name.0);
+            out.number(*declaration);
+        });
+        for declaration in &self.types {
+            out.declaration(declaration);
+        }
+        let Writer { mut bytes, names } = out;
+        let (structure_bytes, mut seen) = (bytes.len(), HashSet::new());
+        let names = names.iter().filter(|it| seen.insert(**it));
+        for text in names.filter_map(|it| self.texts.get(it)) {
+            if is_name(text) && bytes.len() + text.len() < NAMED_BYTES {
+                bytes.extend([text.as_bytes(), b" "].concat());
+            }
+        }
+        Encoded {
+            bytes,
+            structure_bytes,
+        }
+    }
+
+    /// Returns the outline of a peer with the length of its structure, or `None` if the bytes are malformed.
+    /// All indexes of the outline are valid.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
+        let mut input = Reader {
+            rest: Some(bytes).filter(|it| it.len() <= MAX_OUTLINE_BYTES)?,
+            types: 0,
+        };
+        input.types = input.number()?;
+        let mut outline = Self {
+            request: input.index()?,
+            response: input.index()?,
+            errors: input.list(|it| Some((it.name()?, it.index()?)))?,
+            types: (0..input.types)
+                .map(|_| input.declaration())
+                .collect::<Option<_>>()?,
+            ..Self::default()
+        };
+        let texts = str::from_utf8(input.rest).unwrap_or_default();
+        for text in texts.split(' ').filter(|it| is_name(it)) {
+            outline.name(text);
+        }
+        Some((outline, bytes.len() - input.rest.len()))
+    }
+}
+
+/// Returns the hash by which peers recognise these bytes.
+pub(crate) fn identify(bytes: &[u8]) -> [u8; 8] {
+    let hash = Uuid::new_v5(&Uuid::nil(), bytes).into_bytes();
+    // The other bytes contain the version and the variant of the UUID.
+    [0, 1, 2, 3, 4, 5, 14, 15].map(|at| hash[at])
+}
+
+#[derive(Default)]
+struct Writer {
+    bytes: Vec<u8>,
+    /// The names in `bytes`, in their order.
+    names: Vec<Name>,
+}
+
+impl Writer {
+    fn declaration(&mut self, declaration: &Declaration) {
+        self.bytes.push(declaration.form as u8);
+        self.name(declaration.name);
+        self.list(&declaration.gated, |out, name| out.bytes.extend(name.0));
+        let mut next = 1;
+        self.list(&declaration.members, |out, member| {
+            out.member(member, member.number != next);
+            next = member.number.wrapping_add(1);
+        });
+    }
+
+    fn member(&mut self, member: &Member, has_number: bool) {
+        let cardinality = match member.kind.map(|it| it.cardinality) {
+            None => 0,
+            Some(Cardinality::One) => 1,
+            Some(Cardinality::Optional) => 2,
+            Some(Cardinality::List) => 3,
+            Some(Cardinality::Map(_)) => 4,
+            Some(Cardinality::Variant) => 5,
+            Some(Cardinality::Set) => 6,
+        };
+        self.bytes
+            .push(cardinality << 3 | u8::from(has_number) << 2 | member.numbering as u8);
+        if has_number {
+            self.number(member.number as u32 as usize);
+        }
+        if member.numbering == Numbering::Order {
+            self.name(member.name);
+        }
+        if let Some(kind) = member.kind {
+            if let Cardinality::Map(key) = kind.cardinality {
+                self.value(key);
+            }
+            self.value(kind.value);
+        }
+    }
+
+    fn value(&mut self, value: ValueKind) {
+        self.bytes
+            .push((value.nature as u8) << 5 | value.proto as u8);
+        if value.is_declared() {
+            self.number(value.declaration);
+        }
+    }
+
+    fn list<T>(&mut self, items: &[T], mut write: impl FnMut(&mut Self, &T)) {
+        self.number(items.len());
+        items.iter().for_each(|it| write(self, it));
+    }
+
+    fn name(&mut self, name: Name) {
+        self.bytes.extend(name.0);
+        self.names.push(name);
+    }
+
+    fn number(&mut self, number: usize) {
+        encode_varint(number as u64, &mut self.bytes);
+    }
+}
+
+/// Each item of a list takes at least one byte, so the length of the input limits the memory.
+struct Reader<'a> {
+    rest: &'a [u8],
+    /// Number of declarations.
+    types: usize,
+}
+
+impl Reader<'_> {
+    fn declaration(&mut self) -> Option<Declaration> {
+        let mut next = 1;
+        let declaration = Declaration {
+            form: *Form::ALL.get(usize::from(self.byte()?))?,
+            name: self.name()?,
+            gated: self.list(Self::name)?,
+            members: self.list(|input| {
+                let member = input.member(next)?;
+                next = member.number.wrapping_add(1);
+                Some(member)
+            })?,
+        };
+        let is_sorted = declaration.members.is_sorted_by(|a, b| a.number < b.number);
+        is_sorted.then_some(declaration)
+    }
+
+    fn member(&mut self, next: i32) -> Option<Member> {
+        let head = self.byte()?;
+        let numbering = *Numbering::ALL.get(usize::from(head & 3))?;
+        let number = match head & 4 {
+            0 => next,
+            _ => u32::try_from(self.number()?).ok()? as i32,
+        };
+        let name = match numbering {
+            Numbering::Order => self.name()?,
+            _ => Name::default(),
+        };
+        let cardinality = match head >> 3 {
+            0 => None,
+            1 => Some(Cardinality::One),
+            2 => Some(Cardinality::Optional),
+            3 => Some(Cardinality::List),
+            4 => Some(Cardinality::Map(self.value()?)),
+            5 => Some(Cardinality::Variant),
+            6 => Some(Cardinality::Set),
+            _ => return None,
+        };
+        let kind = match cardinality {
+            Some(cardinality) => Some(FieldKind {
+                cardinality,
+                value: self.value()?,
+            }),
+            None => None,
+        };
+        Some(Member {
+            number,
+            numbering,
+            name,
+            kind,
+        })
+    }
+
+    fn value(&mut self) -> Option<ValueKind> {
+        let byte = self.byte()?;
+        let mut value = ValueKind::of(Type::try_from(i32::from(byte & 31)).ok()?);
+        value.nature = *Nature::ALL.get(usize::from(byte >> 5))?;
+        if value.is_declared() {
+            value.declaration = self.index()?;
+        }
+        Some(value)
+    }
+
+    fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        (0..self.number()?).map(|_| read(self)).collect()
+    }
+
+    fn index(&mut self) -> Option<usize> {
+        self.number().filter(|it| *it < self.types)
+    }
+
+    fn number(&mut self) -> Option<usize> {
+        decode_varint(&mut self.rest).ok()?.try_into().ok()
+    }
+
+    fn name(&mut self) -> Option<Name> {
+        self.rest.split_off(..4)?.try_into().ok().map(Name)
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.rest.split_off_first().copied()
+    }
+}
+
+/// Returns whether a text may appear as a name in errors and logs.
+fn is_name(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.".contains(&byte);
+    (1..=MAX_NAME_BYTES).contains(&text.len()) && text.bytes().all(is_plain)
+}
+
+/// Maximum size of the outline of one method, which is enough for about 3,000 fields. The headers
+/// of a gRPC call have less room.
+pub(crate) const MAX_OUTLINE_BYTES: usize = 20 << 10;
+
+/// Size up to which an outline is filled with the texts of its names. HTTP/2 sends a header of this
+/// size only once for each connection.
+pub(crate) const NAMED_BYTES: usize = 1536;
+
+/// Maximum length of the text of a name.
+const MAX_NAME_BYTES: usize = 80;

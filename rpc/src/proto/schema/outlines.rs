@@ -1,0 +1,332 @@
+//! Creates the [`Outline`] of each method from its Rust types, and from the descriptors of the types that prost generated.
+
+use std::{any::TypeId, collections::HashMap, sync::Arc};
+
+use prost_types::{DescriptorProto, field_descriptor_proto::Type};
+
+use super::{
+    descriptor::{MethodInfo, ServiceInfo},
+    descriptor_set::DescriptorSet,
+    types::{Body, Describe, Field, FieldType, Note, Of, Payload, Schema, TypeEntry, ValueType},
+    wellknown,
+};
+use crate::proto::outline::{
+    Cardinality, Declaration, FieldKind, Form, Member, Name, Numbering, Outline, ValueKind,
+};
+
+/// The outline of a method, and the full name and the Rust type of each detail of its errors.
+pub(crate) type Outlined = (Outline, Vec<(String, TypeId)>);
+
+/// Returns the outlines of all methods of a service.
+pub(crate) fn outlines(service: &ServiceInfo) -> Vec<Outlined> {
+    // Types of prost that an invalid set lacks are unknown, like those of a service without a set.
+    let set = service.file_descriptor_set;
+    let set = set.and_then(|it| DescriptorSet::read(service.name, it).ok().map(Arc::new));
+    let standard = wellknown::files();
+    let mut messages = HashMap::new();
+    for file in standard.iter().chain(set.iter().flat_map(|it| it.files())) {
+        index(file.package(), &file.message_type, &mut messages);
+    }
+    let outline = |method| outline(method, set.clone(), &messages);
+    service.methods.iter().map(outline).collect()
+}
+
+fn outline(
+    method: &MethodInfo,
+    set: Option<Arc<DescriptorSet>>,
+    messages: &Messages<'_>,
+) -> Outlined {
+    let mut schema = Schema::default();
+    schema.set_descriptor_set(set);
+    let describe = |schema: &mut Schema, describe: Describe| (describe(schema), schema.last());
+    let request = describe(&mut schema, method.request).1;
+    let response = describe(&mut schema, method.response).1;
+    let mut errors = Vec::new();
+    for (package, detail) in method.detail.into_iter().chain(schema.errors.clone()) {
+        let (name, index) = describe(&mut schema, detail);
+        let name = [package, &name]
+            .join(".")
+            .trim_start_matches('.')
+            .to_owned();
+        if !errors.contains(&(name.clone(), index)) {
+            errors.push((name, index));
+        }
+    }
+    let mut builder = Builder {
+        schema: &schema,
+        messages,
+        outline: Outline::default(),
+        sources: Vec::new(),
+        indexes: HashMap::new(),
+    };
+    let argument = method.argument.filter(|_| !method.client_streaming);
+    builder.outline.request = builder.refer(Source::Whole(request, argument.map(|it| it.0)));
+    builder.outline.response = builder.refer(Source::Whole(response, None));
+    for (name, index) in &errors {
+        let error = (Name::of(name), builder.refer(Source::Rust(*index)));
+        builder.outline.errors.push(error);
+    }
+    // Each declaration may add further sources. This needs no recursion, whatever the depth of the types.
+    while let Some(&source) = builder.sources.get(builder.outline.types.len()) {
+        let mut declaration = builder.declaration(source);
+        declaration.members.sort_by_key(|it| it.number);
+        builder.outline.types.push(declaration);
+    }
+    let errors = errors.into_iter();
+    let errors = errors.filter_map(|(name, index)| Some((name, schema.rust_type(index)?)));
+    (builder.outline, errors.collect())
+}
+
+/// Messages of `.proto` files by their full names.
+type Messages<'a> = HashMap<String, &'a DescriptorProto>;
+
+fn index<'a>(scope: &str, declared: &'a [DescriptorProto], out: &mut Messages<'a>) {
+    for message in declared {
+        let name = [scope, message.name()].join(".");
+        let name = name.trim_start_matches('.');
+        index(name, &message.nested_type, out);
+        out.insert(name.to_owned(), message);
+    }
+}
+
+/// The origin of a declaration. Numbers are indexes in the schema.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Source<'a> {
+    Rust(usize),
+    /// A request or a response, with the name of the only argument.
+    Whole(usize, Option<&'static str>),
+    /// The fields of the variant at this position.
+    Variant(usize, usize),
+    /// The message or the enum of a `.proto` file with this full name.
+    Proto(&'a str),
+}
+
+struct Builder<'a> {
+    schema: &'a Schema,
+    messages: &'a Messages<'a>,
+    outline: Outline,
+    /// The source of each declaration of the outline.
+    sources: Vec<Source<'a>>,
+    indexes: HashMap<Source<'a>, usize>,
+}
+
+impl<'a> Builder<'a> {
+    /// Returns the index that the declaration of `source` has or will have.
+    fn refer(&mut self, source: Source<'a>) -> usize {
+        let source = match source {
+            Source::Whole(index, _) if self.wrapped(index).is_none() => Source::Rust(index),
+            source => source,
+        };
+        *self.indexes.entry(source).or_insert_with(|| {
+            self.sources.push(source);
+            self.sources.len() - 1
+        })
+    }
+
+    /// Returns the type of a request or a response that is a value instead of a message.
+    fn wrapped(&self, index: usize) -> Option<FieldType> {
+        let entry = self.schema.types().get(index)?;
+        match entry.body {
+            Body::Single(of) => Some(of),
+            Body::External { .. } => {
+                let scalar = wellknown::wrapped(&entry.name)??;
+                Some(FieldType::Singular(ValueType::scalar(scalar, "")))
+            }
+            _ => None,
+        }
+    }
+
+    fn declaration(&mut self, source: Source<'a>) -> Declaration {
+        let types = self.schema.types();
+        match source {
+            Source::Proto(name) => self.imported(name),
+            // A handwritten `Message` may describe no type.
+            Source::Rust(index) if index >= types.len() => Declaration::default(),
+            Source::Rust(index) => self.of_rust(index, &types[index]),
+            Source::Whole(index, argument) => Declaration {
+                form: Form::Struct,
+                members: vec![Member {
+                    number: 1,
+                    numbering: argument.map_or(Numbering::Wrapped, |_| Numbering::Order),
+                    name: self.outline.name(argument.unwrap_or("value")),
+                    kind: self.wrapped(index).map(|of| self.kind(of)),
+                }],
+                ..Declaration::default()
+            },
+            Source::Variant(index, position) => {
+                let entry = &types[index];
+                let Body::Oneof { variants, .. } = &entry.body else {
+                    unreachable!("only an enum with data has such a source");
+                };
+                let (info, payload) = (variants[position].info, &variants[position].payload);
+                let Payload::Fields(fields) = payload else {
+                    unreachable!("only a variant with fields has such a source");
+                };
+                let name = format!("{}.{}", entry.name, info.name);
+                let members = self.fields(entry, info.tag, fields);
+                self.named(Form::Struct, &name, (entry, info.tag), members)
+            }
+        }
+    }
+
+    fn of_rust(&mut self, index: usize, entry: &'a TypeEntry) -> Declaration {
+        let (form, members) = match &entry.body {
+            Body::Pending | Body::Single(_) => return Declaration::default(),
+            Body::External { import: None } => return Declaration::default(),
+            Body::External { .. } => return self.imported(&entry.name),
+            Body::Message(fields) => (Form::Struct, self.fields(entry, 0, fields)),
+            Body::Oneof { variants, .. } => {
+                let members = variants.iter().enumerate().map(|(position, variant)| {
+                    let value = match variant.payload {
+                        Payload::Value(value) => self.value(value),
+                        Payload::Fields(_) => ValueKind {
+                            declaration: self.refer(Source::Variant(index, position)),
+                            ..ValueKind::of(Type::Message)
+                        },
+                    };
+                    let cardinality = Cardinality::Variant;
+                    let kind = Some(FieldKind { cardinality, value });
+                    self.member((entry, 0), variant.info.tag as i32, variant.info.name, kind)
+                });
+                (Form::Choice, members.collect())
+            }
+            Body::Enum { numbers, .. } => {
+                let members = numbers.iter().map(|it| {
+                    let name = variant_name(&entry.name, it.name);
+                    self.member((entry, 0), it.number, &name, None)
+                });
+                // No rule concerns the variants whose numbers were chosen.
+                let members = members.filter(|it| it.numbering == Numbering::Order);
+                (Form::Numbers, members.collect())
+            }
+        };
+        self.named(form, &entry.name, (entry, 0), members)
+    }
+
+    /// Completes the declaration of a type, or of its variant with this tag.
+    fn named(
+        &mut self,
+        form: Form,
+        name: &str,
+        (entry, tag): (&TypeEntry, u32),
+        members: Vec<Member>,
+    ) -> Declaration {
+        let gated = entry.notes.iter().filter_map(|note| match *note {
+            Note::Gated(of, name) if of == tag && form == Form::Numbers => {
+                Some(Name::of(&camel(name)))
+            }
+            Note::Gated(of, name) if of == tag => Some(Name::of(name)),
+            _ => None,
+        });
+        Declaration {
+            form,
+            name: self.outline.name(name),
+            members,
+            gated: gated.collect(),
+        }
+    }
+
+    fn fields(&mut self, entry: &TypeEntry, tag: u32, fields: &[Field]) -> Vec<Member> {
+        let members = fields.iter().map(|Field { info, of }| {
+            let kind = Some(self.kind(*of));
+            self.member((entry, tag), info.tag as i32, info.name, kind)
+        });
+        members.collect()
+    }
+
+    fn member(
+        &mut self,
+        (entry, tag): (&TypeEntry, u32),
+        number: i32,
+        name: &str,
+        kind: Option<FieldKind>,
+    ) -> Member {
+        let numbering = if entry.notes.contains(&Note::Chosen(tag, number)) {
+            Numbering::Chosen
+        } else if entry.is_list() {
+            Numbering::Wrapped
+        } else {
+            Numbering::Order
+        };
+        Member {
+            number,
+            numbering,
+            name: self.outline.name(name),
+            kind,
+        }
+    }
+
+    fn kind(&mut self, of: FieldType) -> FieldKind {
+        let (cardinality, value) = match of {
+            FieldType::Singular(value) => (Cardinality::One, value),
+            FieldType::Optional(value) => (Cardinality::Optional, value),
+            FieldType::Repeated(value) if value.is_in_set => (Cardinality::Set, value),
+            FieldType::Repeated(value) => (Cardinality::List, value),
+            FieldType::Map(key, value) => (Cardinality::Map(self.value(key)), value),
+        };
+        let value = self.value(value);
+        FieldKind { cardinality, value }
+    }
+
+    fn value(&mut self, value: ValueType) -> ValueKind {
+        ValueKind {
+            proto: value.proto,
+            nature: value.nature,
+            declaration: match value.of {
+                Of::Named(index) => self.refer(Source::Rust(index)),
+                Of::Scalar(_) => 0,
+            },
+        }
+    }
+
+    /// Returns the declaration of a message of a `.proto` file. Its enums are unknown, because no rule concerns their values.
+    fn imported(&mut self, full_name: &str) -> Declaration {
+        let messages = self.messages;
+        let find = |name: &str| messages.get(name.trim_start_matches('.')).copied();
+        let Some(message) = find(full_name) else {
+            return Declaration::default();
+        };
+        let members = message.field.iter().map(|field| {
+            let is_entry =
+                |it: &&DescriptorProto| it.options.as_ref().is_some_and(|it| it.map_entry());
+            let entry = find(field.type_name())
+                .filter(is_entry)
+                .map(|it| &it.field[..]);
+            let mut kind = FieldKind::of(field, entry);
+            if kind.value.is_declared() {
+                let holder = entry.and_then(<[_]>::last).unwrap_or(field);
+                kind.value.declaration = self.refer(Source::Proto(holder.type_name()));
+            }
+            Member {
+                number: field.number(),
+                numbering: Numbering::Chosen,
+                name: self.outline.name(field.name()),
+                kind: Some(kind),
+            }
+        });
+        Declaration {
+            members: members.collect(),
+            form: match full_name.trim_start_matches('.') {
+                "google.protobuf.Duration" | "google.protobuf.Timestamp" => Form::Time,
+                _ => Form::Imported,
+            },
+            name: self.outline.name(message.name()),
+            gated: Vec::new(),
+        }
+    }
+}
+
+/// Returns `DarkBlue` for the value `COLOR_DARK_BLUE` of the enum `Color`, so that the name survives a renaming of the enum.
+fn variant_name(of: &str, value: &str) -> String {
+    // The values of an enum within a message have no prefix.
+    let mut prefix = of.chars().filter(|it| *it != '_' && !of.contains('.'));
+    camel(value.trim_start_matches(|it| it == '_' || prefix.next().is_some()))
+}
+
+fn camel(words: &str) -> String {
+    let word = |it: &str| {
+        let (first, rest) = it.split_at_checked(1).unwrap_or_default();
+        first.to_owned() + &rest.to_ascii_lowercase()
+    };
+    words.split('_').map(word).collect()
+}

@@ -1,0 +1,75 @@
+//! Schemas with hundreds of fields.
+
+use blixard_rpc::{Code, Result, Router, Streaming, iroh_service, message};
+
+use super::ways::{Way, grpc, iroh, relayed};
+
+/// Declares a version whose `Large` reaches one type of 26 fields for each name.
+macro_rules! version {
+    ($version:ident { $($last:tt)* }) => {
+        version!($version { $($last)* } A B C D E F G H I J K L M N O P Q R S T U V W X Y Z AA BB CC DD EE FF GG HH II JJ);
+    };
+    ($version:ident { $($last:tt)* } $($name:ident)*) => {
+        #[allow(non_snake_case, clippy::upper_case_acronyms)]
+        mod $version {
+            use super::*;
+
+            $(#[message] struct $name {
+                a: u8, b: u8, c: u8, d: u8, e: u8, f: u8, g: u8, h: u8, i: u8, j: u8, k: u8, l: u8, m: u8,
+                n: u8, o: u8, p: u8, q: u8, r: u8, s: u8, t: u8, u: u8, v: u8, w: u8, x: u8, y: u8, z: u8,
+            })*
+
+            #[message]
+            #[derive(Default)]
+            pub(super) struct Large { $($name: Option<$name>,)* $($last)* }
+
+            #[iroh_service]
+            pub(super) trait Api {
+                async fn put(&self, _large: Large) -> Result<()> {
+                    Ok(())
+                }
+                async fn upload(&self, large: Streaming<Large>) -> Result<()> {
+                    large.collect().await.map(drop)
+                }
+            }
+
+            impl Api for () {}
+        }
+    };
+}
+
+version!(old {});
+version!(new { more: u32 });
+
+#[tokio::test]
+async fn a_schema_with_a_thousand_fields_is_compared() {
+    async fn check(way: impl AsyncFn(Router) -> Way, compares_streams: bool) {
+        use old::Api as _;
+        let uploads = || Streaming::from_iter([old::Large::default()]);
+        let (channel, _server) = way(old::ApiServer::new(()).into()).await;
+        old::ApiClient::new(channel)
+            .upload(uploads())
+            .await
+            .unwrap();
+
+        let (channel, _server) = way(new::ApiServer::new(()).into()).await;
+        let client = old::ApiClient::new(channel);
+        client.put(old::Large::default()).await.unwrap();
+        match client.upload(uploads()).await {
+            Ok(()) => assert!(compares_streams),
+            Err(status) => {
+                assert!(
+                    !compares_streams && status.code() == Code::FailedPrecondition,
+                    "{status}"
+                );
+                assert!(
+                    status.message().contains("too large for a comparison"),
+                    "{status}"
+                );
+            }
+        }
+    }
+    check(iroh, true).await;
+    check(grpc, false).await;
+    check(relayed, false).await;
+}

@@ -1,0 +1,11 @@
+//! Clients and servers with different versions of a service. `tests/pairs` tries random edits.
+
+#![allow(dead_code, reason = "most types are only declared")]
+
+mod errors;
+mod extremes;
+mod large;
+mod reports;
+mod rules;
+mod service;
+mod ways;

@@ -1,0 +1,182 @@
+//! Pairs of types that are accepted or refused, with the text of each refusal.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use blixard_rpc::{
+    Code, Json, Memory, Result, RpcError, Status, Streaming, block_on, iroh_service, message,
+};
+
+/// Calls a server with one declaration of a method from a client with another.
+macro_rules! check {
+    ($({ $($client:item)* } $wanted:ty, { $($server:item)* } $returned:ty => $says:expr;)*) => {$({
+        mod client {
+            use super::*;
+            $($client)*
+            #[iroh_service]
+            trait Api { async fn get(&self) -> Result<$wanted>; }
+
+            pub(super) fn call(server: blixard_rpc::Router) -> Status {
+                block_on(ApiClient::new(Memory::new(server)).get()).map(drop).unwrap_err()
+            }
+        }
+        mod server {
+            use super::*;
+            $($server)*
+            #[iroh_service]
+            trait Api { async fn get(&self) -> Result<$returned> { Err(Status::aborted(ACCEPTED)) } }
+            impl Api for () {}
+
+            pub(super) fn router() -> blixard_rpc::Router {
+                ApiServer::new(()).into()
+            }
+        }
+        let status = client::call(server::router());
+        assert!(status.message().contains($says), "{} from {}: {status}", stringify!($wanted), stringify!($returned));
+    })*};
+}
+
+const ACCEPTED: &str = "the handler has run";
+
+#[test]
+fn numbers_that_follow_from_the_order_are_checked_by_name() {
+    check! {
+        { #[message] struct A { #[cfg(true)] mode: u32, size: u64 } } A, { #[message] struct A { #[cfg(false)] mode: u32, size: u64 } } A
+            => "in the response, the client has `A.size: uint64 = 2` and the server has `A.size: uint64 = 1`";
+        { #[message] struct A { #[cfg(true)] mode: u32, #[cfg(false)] flags: u32 } } A,
+        { #[message] struct A { #[cfg(false)] mode: u32, #[cfg(true)] flags: u32 } } A
+            => "`A.mode: uint32 = 1` and the server has `A.flags: uint32 = 1`: `#[cfg]`";
+        { #[message] enum Action { Stop, Reload, WipeAll, #[unknown] Other(i32) } } Action,
+        { #[message] enum NextStep { Stop, WipeAll, #[unknown] Other(i32) } } NextStep
+            => "`Action.WipeAll = 2` and the server has `NextStep.WipeAll = 1`";
+        { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct B { #[tag(1)] y: u32, #[tag(2)] z: u32 } } B => ACCEPTED;
+        { #[message] enum A { X = 0, Y = 1, #[unknown] Other(i32) } } A, { #[message] enum A { Y = 0, X = 1, #[unknown] Other(i32) } } A => ACCEPTED;
+        { #[message] struct A { #[tag(1)] x: u32 } } A, { #[message] struct A { #[tag(1)] x: String } } A => "the wire formats differ";
+        { #[message] struct A { x: String, y: u32 } } A, { #[message] struct A { #[not_sent] x: String, y: u32 } } A => ACCEPTED;
+    }
+}
+
+#[test]
+fn wrappers_and_forms_are_compared() {
+    check! {
+        { #[message] struct A { #[tag(2)] x: u32 } } A, { #[message] struct A { #[tag(2)] x: u32 } } Arc<A>
+            => "the client has the message `A` and the server has `value: A = 1`";
+        { #[message] struct A { next: Option<Box<Self>> } } A, { #[message] struct A { next: Option<Box<Self>> } } Option<A> => "`Option`";
+        { #[message] enum A { X, #[unknown] Other(i32) } } A, { #[message] enum A { X, Y { z: u32 }, #[unknown] Other } } A => "an enum with data";
+        { #[message] struct A { id: u32 } } A, { #[message] struct A { id: u32 } #[message] struct B { id: u32, related: Vec<A> } } B => ACCEPTED;
+        {} BTreeSet<u32>, {} Vec<u32> => "a set drops the duplicates";
+        {} Option<BTreeSet<u32>>, {} Option<Vec<u32>> => "a set drops the duplicates";
+        {} Vec<u32>, {} BTreeSet<u32> => ACCEPTED;
+        {} u64, { #[message] struct A { count: u64, value: u64 } } A => ACCEPTED;
+        {} Duration, {} SystemTime => "a duration is read as a point in time";
+        {} String, {} Json<String> => "another meaning";
+        {} Option<u32>, {} u32 => "an unset field";
+        {} u32, {} Option<u32> => "an unset field";
+        {} Option<IpAddr>, {} IpAddr => ACCEPTED;
+    }
+}
+
+#[test]
+fn numbers_may_change_if_the_reader_notices_what_does_not_fit() {
+    check! {
+        {} u32, {} i64 => ACCEPTED;
+        {} i64, {} u32 => ACCEPTED;
+        {} u64, {} i32 => "negative numbers";
+        {} HashMap<i64, bool>, {} HashMap<u64, bool> => "negative numbers";
+        {} f64, {} f32 => "the wire formats differ";
+        // prost truncates the seconds, which are an `int64`.
+        {} prost_types::Duration, { #[message] struct A { seconds: i64, nanos: i64 } } A => "`Duration.nanos: int32 = 2`";
+        { #[message] struct A { seconds: i64, nanos: i64 } } A, {} prost_types::Duration => ACCEPTED;
+    }
+}
+
+#[test]
+fn errors_are_compared_behind_aliases_and_in_streams() {
+    macro_rules! version {
+        ($version:ident: $first:ident $second:ident) => {
+            mod $version {
+                use super::*;
+
+                #[derive(Debug, RpcError)]
+                pub(super) enum Error {
+                    #[rpc(message = "failed")]
+                    $first(String),
+                    #[rpc(message = "failed")]
+                    $second(String),
+                    #[rpc(status)]
+                    Other(Status),
+                }
+
+                type Answer<T> = Result<T, Error>;
+
+                #[iroh_service]
+                pub(super) trait Api {
+                    async fn named(&self) -> Result<(), Error> {
+                        Ok(())
+                    }
+                    async fn aliased(&self) -> Answer<()> {
+                        Ok(())
+                    }
+                    async fn streamed(&self) -> Result<Streaming<u32, Error>> {
+                        Err(Status::aborted(ACCEPTED))
+                    }
+                }
+
+                impl Api for () {}
+            }
+        };
+    }
+    version!(old: Locked Gone);
+    version!(new: Gone Locked);
+
+    use old::Api as _;
+    let client = old::ApiClient::new(Memory::new(new::ApiServer::new(())));
+    for status in [
+        block_on(client.named()).unwrap_err().into(),
+        block_on(client.aliased()).unwrap_err().into(),
+        block_on(client.streamed()).map(drop).unwrap_err(),
+    ] {
+        assert_eq!(status.code(), Code::FailedPrecondition, "{status}");
+        assert!(
+            status
+                .message()
+                .contains("in the error, the client has `ErrorDetail.Gone"),
+            "{status}"
+        );
+    }
+}
+
+#[test]
+fn a_type_of_prost_and_its_standard_type_do_not_share_postcard() {
+    #[iroh_service(name = "Api")]
+    trait Old {
+        async fn get(&self) -> Result<Standard>;
+    }
+    #[iroh_service(name = "Api")]
+    trait New {
+        async fn get(&self) -> Result<OfProst> {
+            let time = prost_types::Duration {
+                seconds: 3,
+                nanos: 4,
+            };
+            Ok(OfProst { time })
+        }
+    }
+    #[message]
+    struct Standard {
+        time: Duration,
+    }
+    #[message]
+    struct OfProst {
+        #[prost]
+        time: prost_types::Duration,
+    }
+    impl New for () {}
+
+    let answer = block_on(OldClient::new(Memory::new(NewServer::new(()))).get());
+    assert_eq!(answer.unwrap().time, Duration::new(3, 4));
+}

@@ -1,0 +1,64 @@
+//! Writes pairs of services: a random one, and the same after one to three edits.
+//!
+//! `PAIRS=100..600` selects the seeds. The generator knows nothing of the comparison that it tests.
+
+mod edit;
+mod model;
+mod oracle;
+mod print;
+mod random;
+#[allow(dead_code, unreachable_pub, reason = "the tests use the rest")]
+#[path = "../../harness/src/seed.rs"]
+mod seed;
+
+use std::{env, fs, io, path::Path};
+
+use edit::Edit;
+use random::Random;
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-env-changed=PAIRS");
+    let range = env::var("PAIRS").unwrap_or_else(|_| SEEDS.to_owned());
+    let range = range
+        .split_once("..")
+        .expect("PAIRS is a range, such as 0..100");
+    let [start, end] = [range.0, range.1].map(|it| it.parse::<u64>().expect("PAIRS has numbers"));
+    let (mut modules, mut list) = (String::new(), String::new());
+    for seed in start..end {
+        let mut random = Random::new(seed);
+        // The first edit depends only on the seed, so that a short range has every kind.
+        let first = Edit::ALL[seed as usize % Edit::ALL.len()];
+        let (mut old, mut new) = loop {
+            let mut old = random.service();
+            let mut new = old.clone();
+            if first.apply(&mut old, &mut new, &mut random) {
+                break (old, new);
+            }
+        };
+        let mut edits = vec![first];
+        let count = if (seed as usize) < Edit::ALL.len() {
+            1
+        } else {
+            1 + random.below(3)
+        };
+        // Some services allow no further edit.
+        for _ in 0..200 {
+            let edit = random.pick(&Edit::ALL);
+            if edits.len() < count && edit.apply(&mut old, &mut new, &mut random) {
+                edits.push(edit);
+            }
+        }
+        let expected = oracle::expected(&old, &new);
+        modules += &print::module(&format!("old_{seed}"), seed, &old);
+        modules += &print::module(&format!("new_{seed}"), seed, &new);
+        list += &format!(
+            "Pair {{ seed: {seed}, edits: \"{edits:?}\", expected: Expected::{expected}, sides: [old_{seed}::SIDE, new_{seed}::SIDE] }},\n"
+        );
+    }
+    let folder = env::var_os("OUT_DIR").expect("cargo sets the folder");
+    let text = format!("{modules}pub(crate) static PAIRS: &[Pair] = &[\n{list}];\n");
+    fs::write(Path::new(&folder).join("pairs.rs"), text)
+}
+
+/// The seeds of a usual run.
+const SEEDS: &str = "0..70";

@@ -1,0 +1,93 @@
+//! Decides from the identities of the members what a pair of versions must do.
+
+use crate::model::{Declaration, Kind, Member, Service, Type};
+
+/// Returns the variant of `Expected` for a pair.
+pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
+    let mut pairs = Vec::from_iter(old.declarations.iter().zip(&new.declarations));
+    let bundle = new.declarations.iter().find(|it| it.kind == Kind::Bundle);
+    if let Some(bundle) = bundle {
+        pairs[0].1 = bundle;
+    }
+    let has_same_form = pairs
+        .iter()
+        .all(|(old, new)| old.is_plain() == new.is_plain())
+        && old.is_message(&old.result) == new.is_message(&new.result)
+        && old.takes_message() == (new.takes_message() && bundle.is_none());
+    if pairs.iter().any(|(old, new)| looks_renamed(old, new))
+        || replaces_message(old, new)
+        || looks_nested(old, new)
+        || looks_nested(new, old)
+    {
+        "Anything"
+    } else if has_same_form
+        && !new.is_retyped
+        && pairs.iter().all(|(old, new)| keeps_numbers(old, new))
+    {
+        "Values"
+    } else {
+        "ValuesOrRefusal"
+    }
+}
+
+/// Returns whether equal numbers mean the same on both sides, and the reverse.
+fn keeps_numbers(old: &Declaration, new: &Declaration) -> bool {
+    crossed(old, new)
+        .all(|(has_same_number, one, other)| has_same_number == (one.identity == other.identity))
+}
+
+/// Returns whether members mean something else now, although renames alone could have led to the
+/// same source. No comparison of two sources can tell these cases apart.
+fn looks_renamed(old: &Declaration, new: &Declaration) -> bool {
+    let is_shown =
+        |of: &Declaration, name| of.members.iter().any(|it| it.is_gated && it.name == name);
+    !keeps_numbers(old, new)
+        && crossed(old, new).all(|(has_same_number, one, other)| {
+            match (has_same_number, one.name == other.name) {
+                (false, true) => old.is_tagged,
+                (true, false) => {
+                    old.is_tagged || !is_shown(new, one.name) && !is_shown(old, other.name)
+                }
+                _ => true,
+            }
+        })
+}
+
+/// Returns whether each version takes another message as its whole request, which looks like a renamed type.
+fn replaces_message(old: &Service, new: &Service) -> bool {
+    let [before, after] =
+        [old, new].map(|it| it.declarations[0].members.first().map(|it| it.identity));
+    let is_bundle = |it: &Member| matches!(it.data, Some(Type::Declared(at)) if new.declarations[at].kind == Kind::Bundle);
+    old.takes_message()
+        && new.takes_message()
+        && before != after
+        && !new.declarations[0].members.iter().any(is_bundle)
+}
+
+/// Returns whether one result is a struct that begins with the other result, although no edit has put it there.
+fn looks_nested(inner: &Service, outer: &Service) -> bool {
+    let Type::Declared(index) = outer.result else {
+        return false;
+    };
+    let outer = &outer.declarations[index];
+    // The integer may also have been widened.
+    let is_integer = |it: &Type| matches!(it, Type::Scalar(name) if name.starts_with(['i', 'u']));
+    let is_alike = |it: &Type| *it == inner.result || is_integer(it) && is_integer(&inner.result);
+    let is_inner = |it: &Member| it.data.as_ref().is_some_and(is_alike);
+    outer.kind == Kind::Struct
+        && !inner.is_message(&inner.result)
+        && outer.compiled().next().is_some_and(is_inner)
+}
+
+/// Returns each combination of an old and a new member, and whether they have the same number.
+fn crossed<'a>(
+    old: &'a Declaration,
+    new: &'a Declaration,
+) -> impl Iterator<Item = (bool, &'a Member, &'a Member)> {
+    let with_new = move |(number, one)| {
+        new.numbered()
+            .into_iter()
+            .map(move |it| (it.0 == number, one, it.1))
+    };
+    old.numbered().into_iter().flat_map(with_new)
+}

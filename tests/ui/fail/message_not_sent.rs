@@ -1,0 +1,23 @@
+use blixard_rpc::message;
+
+pub struct Handle;
+
+#[message]
+pub struct WithoutDefault {
+    #[not_sent]
+    handle: Handle,
+}
+
+#[message]
+pub enum OnValue {
+    Token(#[not_sent] String),
+}
+
+#[message]
+pub enum OnVariant {
+    Open,
+    #[not_sent]
+    Secret,
+}
+
+fn main() {}
