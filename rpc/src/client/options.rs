@@ -57,6 +57,8 @@ pub struct CallOptions {
     pub(super) wait: Wait,
     /// Whether the options come from a handler.
     pub(super) is_nested: bool,
+    /// Whether the calls claim no types, like those of a stock gRPC client.
+    pub(super) is_unclaimed: bool,
     capture: Option<ResponseMetadata>,
     parent: Option<Context>,
     /// The earliest deadline of all parent calls. It limits `deadline`.
@@ -143,6 +145,12 @@ impl CallOptions {
         self
     }
 
+    /// Makes the calls without a comparison of schemas.
+    pub(crate) const fn unclaimed(mut self) -> Self {
+        self.is_unclaimed = true;
+        self
+    }
+
     /// Merges `other` into these options. Settings of `other` take precedence, metadata is added, and the earliest deadline of all parent
     /// calls applies.
     #[must_use]
@@ -156,6 +164,7 @@ impl CallOptions {
             max_message_bytes: other.max_message_bytes.or(self.max_message_bytes),
             compress: other.compress.or(self.compress),
             is_nested: other.is_nested || self.is_nested,
+            is_unclaimed: other.is_unclaimed || self.is_unclaimed,
             wait: other.wait.max(self.wait),
             capture: other.capture.or(self.capture),
             parent: other.parent.or(self.parent),

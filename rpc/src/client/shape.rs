@@ -418,7 +418,11 @@ impl Outgoing<'_> {
             compression: options.compression(),
             is_nested: options.is_nested,
             wait: options.wait,
-            claimed: self.claimed,
+            claimed: if options.is_unclaimed {
+                Claimed::Nothing
+            } else {
+                self.claimed
+            },
             ..Request::new(method, codec, body)
         }
     }

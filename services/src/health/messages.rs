@@ -9,6 +9,7 @@ use blixard_rpc::message;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthCheckRequest {
     /// Full name of the service, such as `demo.v1.Greeter`. Empty for the whole server.
+    #[tag(1)]
     pub service: String,
 }
 
@@ -32,6 +33,7 @@ impl HealthCheckRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HealthCheckResponse {
     /// Whether the service accepts calls.
+    #[tag(1)]
     pub status: ServingStatus,
 }
 
@@ -63,5 +65,6 @@ pub struct HealthListRequest {}
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthListResponse {
     /// Status of each service, by full service name. The empty name stands for the whole server.
+    #[tag(1)]
     pub statuses: HashMap<String, HealthCheckResponse>,
 }

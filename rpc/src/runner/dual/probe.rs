@@ -42,7 +42,7 @@ pub(super) async fn check_health(
     side: impl Dispatch,
     timeout: Duration,
 ) -> Option<Result<Duration>> {
-    let client = HealthClient::new(Arc::new(side)).with(CallOptions::new().deadline(timeout));
+    let client = HealthClient::new(Arc::new(side)).with(options(timeout));
     let begin = Instant::now();
     Some(match client.check(HealthCheckRequest {}).await {
         Ok(HealthCheckResponse {
@@ -66,9 +66,7 @@ pub(super) async fn check_health(
 
 /// Returns whether a member of a group is serving, or `None` if it does not tell this client.
 pub(crate) async fn is_serving(member: impl Dispatch + Clone) -> Option<bool> {
-    let options = CallOptions::new()
-        .deadline(MEMBER_TIMEOUT)
-        .metadata(HEALTH_PROBE, "1");
+    let options = options(MEMBER_TIMEOUT).metadata(HEALTH_PROBE, "1");
     match HealthClient::new(member)
         .with(options)
         .check(HealthCheckRequest {})
@@ -84,6 +82,12 @@ pub(crate) async fn is_serving(member: impl Dispatch + Clone) -> Option<bool> {
             _ => Some(true),
         },
     }
+}
+
+/// A probe asks for no comparison of schemas. gRPC defines its messages, which servers declare in
+/// various ways, and a refusal would pass for the answer of a healthy server.
+fn options(timeout: Duration) -> CallOptions {
+    CallOptions::new().deadline(timeout).unclaimed()
 }
 
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
