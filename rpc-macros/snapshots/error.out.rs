@@ -13,6 +13,16 @@ const _: () = {
         /// With the code `UNKNOWN`.
         Closed {},
     }
+    impl __rpc::ErrorMessage for __BankErrorDetail {
+        const TYPE_URL: &'static __rpc::str = "type.googleapis.com/bank.v1.BankErrorDetail";
+        fn variant(&self) -> (&'static __rpc::str, &'static __rpc::str) {
+            match self {
+                Self::NoAccount { .. } => ("NoAccount", "no account {id}"),
+                Self::Broke { .. } => ("Broke", "{0} is missing"),
+                Self::Closed { .. } => ("Closed", "closed"),
+            }
+        }
+    }
     impl __rpc::Detailed for BankError {
         const PACKAGE: &'static str = "bank.v1";
         fn describe(schema: &mut __rpc::Schema) -> __rpc::String {
@@ -31,25 +41,17 @@ const _: () = {
                 }
                 BankError::Closed => (__rpc::Code::Unknown, __BankErrorDetail::Closed {}),
                 BankError::Other(status) => {
-                    return __rpc::other_status::<
-                        __BankErrorDetail,
-                    >(status, "type.googleapis.com/bank.v1.BankErrorDetail");
+                    return __rpc::other_status::<__BankErrorDetail>(status);
                 }
             };
-            __rpc::with_detail(
-                Self::new(code, text),
-                "type.googleapis.com/bank.v1.BankErrorDetail",
-                &detail,
-            )
+            __rpc::with_variant(Self::new(code, text), &detail)
         }
     }
     impl ::core::convert::From<__rpc::Status> for BankError {
-        fn from(status: __rpc::Status) -> Self {
+        fn from(mut status: __rpc::Status) -> Self {
             match (
                 status.code(),
-                __rpc::detail::<
-                    __BankErrorDetail,
-                >(&status, "type.googleapis.com/bank.v1.BankErrorDetail"),
+                __rpc::sent_variant::<__BankErrorDetail>(&mut status),
             ) {
                 (
                     __rpc::Code::NotFound,

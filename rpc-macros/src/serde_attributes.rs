@@ -3,7 +3,8 @@
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};
 use syn::{
-    Attribute, Data, DeriveInput, Fields, Meta, Token, punctuated::Punctuated, spanned::Spanned,
+    Attribute, Data, DeriveInput, Field, Fields, Meta, Token, Type, punctuated::Punctuated,
+    spanned::Spanned,
 };
 
 /// Generates a warning for each such attribute of a type that derives serde's traits itself.
@@ -35,17 +36,17 @@ pub(crate) fn warnings(input: &DeriveInput) -> TokenStream {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum Place<'a> {
     Type,
     Variant,
-    NamedField,
+    NamedField(&'a Field),
     Value,
 }
 
 fn check_fields(fields: &Fields, out: &mut TokenStream) {
     for field in fields.iter().filter(|it| !has(&it.attrs, "not_sent")) {
         let place = if field.ident.is_some() {
-            Place::NamedField
+            Place::NamedField(field)
         } else {
             Place::Value
         };
@@ -53,7 +54,7 @@ fn check_fields(fields: &Fields, out: &mut TokenStream) {
     }
 }
 
-fn check(attrs: &[Attribute], place: Place, out: &mut TokenStream) {
+fn check(attrs: &[Attribute], place: Place<'_>, out: &mut TokenStream) {
     if allows_deprecated(attrs) {
         return;
     }
@@ -64,12 +65,12 @@ fn check(attrs: &[Attribute], place: Place, out: &mut TokenStream) {
         let note = format!(
             "`#[serde({key})]` has no effect on calls: {effect} `#[allow(deprecated)]` on the same item"
         );
-        // A stable compiler lets a macro warn only of a deprecated item. Programs that deny all warnings keep compiling.
+        // A stable compiler lets a macro warn only of a deprecated item. Programs that deny warnings keep compiling.
         let name = format_ident!("SERDE_{}", key.to_string().to_uppercase());
         let used = format_ident!("{name}", span = setting.span());
         let used = quote_spanned!(setting.span()=> #used);
         out.extend(quote! {
-            #[warn(warnings)]
+            #[warn(warnings, deprecated)]
             const _: () = {
                 #[deprecated(note = #note)]
                 const #name: () = ();
@@ -80,11 +81,11 @@ fn check(attrs: &[Attribute], place: Place, out: &mut TokenStream) {
 }
 
 /// Returns the result of a call, and the advice up to the attribute that accepts this result.
-fn effect(setting: &Meta, place: Place) -> Option<&'static str> {
+fn effect(setting: &Meta, place: Place<'_>) -> Option<&'static str> {
     let key = setting.path().get_ident()?.to_string();
     let has_value = matches!(setting, Meta::NameValue(_));
     Some(match (&*key, place) {
-        ("skip" | "skip_serializing" | "skip_deserializing", Place::NamedField) => {
+        ("skip" | "skip_serializing" | "skip_deserializing", Place::NamedField(_)) => {
             "this field is sent; to skip it, write `#[not_sent]`; to send it, write"
         }
         ("skip" | "skip_serializing" | "skip_deserializing", Place::Value) => {
@@ -95,6 +96,8 @@ fn effect(setting: &Meta, place: Place) -> Option<&'static str> {
         }
         ("default", Place::Type) => DEFAULT,
         ("default", _) if has_value => DEFAULT,
+        ("default", Place::NamedField(field)) if has_own_default(field) => DEFAULT,
+        (_, Place::NamedField(field)) if has(&field.attrs, "convert") => return None,
         ("with" | "serialize_with" | "deserialize_with" | "into" | "from" | "try_from", _) => {
             "the value is sent as it is, without this conversion; to convert or to check a field, write `#[convert(..)]`; to accept this, write"
         }
@@ -102,6 +105,18 @@ fn effect(setting: &Meta, place: Place) -> Option<&'static str> {
             "variants of newer peers do not become this one; for that, write `#[unknown]`; to accept this, write"
         }
         _ => return None,
+    })
+}
+
+/// Returns whether the default of a field's type may differ from zero or an empty value.
+fn has_own_default(field: &Field) -> bool {
+    let Type::Path(path) = &field.ty else {
+        return false;
+    };
+    path.path.segments.last().is_some_and(|last| {
+        let name = last.ident.to_string();
+        let is_standard = ["Bytes", "Duration", "PathBuf", "String", "Uuid"].contains(&&*name);
+        last.arguments.is_none() && name.starts_with(char::is_uppercase) && !is_standard
     })
 }
 

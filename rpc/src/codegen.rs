@@ -26,7 +26,8 @@ pub use crate::{
         bidirectional, client_streaming, methods, oneway, server_streaming, service, unary,
     },
     detail::{
-        Detailed, ErrorOf, ErrorsOf, NoDetail, detail, other_status, text, with_detail, with_errors,
+        Detailed, ErrorMessage, ErrorOf, ErrorsOf, NoDetail, detail, other_status, sent_variant,
+        text, with_detail, with_errors, with_variant,
     },
     dispatch::{Channel, Dispatch},
     message::{

@@ -1,10 +1,15 @@
 //! Typed details of a status, for `#[derive(RpcError)]`. Details are always encoded as protobuf, whatever codec the call has.
 
-use std::{any::TypeId, fmt::Display, marker::PhantomData};
+use std::{
+    any::{TypeId, type_name},
+    fmt::Display,
+    marker::PhantomData,
+};
 
 use bytes::BytesMut;
 
 use crate::{
+    agreement::ErrorVariant,
     call::Streaming,
     codec::Codec,
     message::Message,
@@ -20,6 +25,15 @@ pub trait Detailed {
 
     /// Adds the detail to `schema` and returns its full name there.
     fn describe(schema: &mut Schema) -> String;
+}
+
+/// The message in which `#[derive(RpcError)]` sends the variants of an enum.
+pub trait ErrorMessage: Message {
+    /// The type URL of the detail.
+    const TYPE_URL: &'static str;
+
+    /// Returns the name of the variant, and the format string of its message.
+    fn variant(&self) -> (&'static str, &'static str);
 }
 
 /// Selects the [`DETAIL`](NoDetail::DETAIL) of a method's error type `E`. The inherent constant exists only if `E` is [`Detailed`], and
@@ -100,7 +114,7 @@ pub fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T) -> St
 #[must_use]
 pub fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
     if status
-        .detail_type()
+        .detail_type(type_url)
         .is_some_and(|it| it != TypeId::of::<T>())
     {
         return None;
@@ -112,19 +126,51 @@ pub fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
     T::decode(Codec::Protobuf, detail.value.clone()).ok()
 }
 
-/// Returns the status in the `#[rpc(status)]` variant of the error whose detail is `T`. Removes a detail of another type with the same name,
-/// which the receiver would take for one of the other variants.
+/// Adds the variant of an error to its status, with its label.
 #[must_use]
-pub fn other_status<T: Message>(status: Status, type_url: &str) -> Status {
-    let has_detail = status.details().iter().any(|it| it.type_url == type_url);
-    let is_foreign = match status.detail_type() {
+pub fn with_variant<T: ErrorMessage>(status: Status, detail: &T) -> Status {
+    with_detail(status, T::TYPE_URL, detail).with_label(variant_of(detail).label())
+}
+
+/// Returns the variant in a status, if `T` or a compatible version of it has written the detail.
+#[must_use]
+pub fn sent_variant<T: ErrorMessage>(status: &mut Status) -> Option<T> {
+    let is_declared = status.take_is_declared();
+    let detail = detail(status, T::TYPE_URL)?;
+    // Released servers and those of other frameworks send no label.
+    let is_sent = status
+        .label()
+        .is_none_or(|it| variant_of(&detail).reads(it, is_declared));
+    is_sent.then_some(detail)
+}
+
+/// Returns the status in the `#[rpc(status)]` variant of the error whose detail is `T`. Removes a detail of another type with the same name,
+/// which a receiver that reads no labels would take for one of the other variants.
+#[must_use]
+pub fn other_status<T: ErrorMessage>(status: Status) -> Status {
+    let is_foreign = match status.detail_type(T::TYPE_URL) {
         Some(of) => of != TypeId::of::<T>(),
         // The status of another call is passed on. A variant that only newer peers know keeps its detail.
-        None => detail::<T>(&status, type_url).is_some(),
+        None => detail::<T>(&status, T::TYPE_URL).is_some(),
     };
-    if has_detail && is_foreign {
-        status.without_detail(type_url)
+    if is_foreign {
+        status.without_detail(T::TYPE_URL)
     } else {
         status
+    }
+}
+
+fn variant_of<T: ErrorMessage>(detail: &T) -> ErrorVariant {
+    let (name, text) = detail.variant();
+    let full_name = T::TYPE_URL.rsplit('/').next().unwrap_or_default();
+    ErrorVariant {
+        detail: TypeId::of::<T>(),
+        describe: T::describe,
+        type_url: T::TYPE_URL,
+        origin: full_name
+            .rsplit_once('.')
+            .map_or_else(type_name::<T>, |it| it.0),
+        name,
+        text,
     }
 }

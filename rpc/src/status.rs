@@ -32,8 +32,12 @@ struct Inner {
     wrong_codec: bool,
     /// Whether the message says in plain words what the source says.
     explains_source: bool,
-    /// The Rust type of the typed detail, until the status leaves its handler.
+    /// The Rust type of the typed detail, until the status leaves its handler or layer.
     detail_type: Option<TypeId>,
+    /// Describes the enum that has written the typed detail. `agreement/label.rs` has the format.
+    label: Option<Bytes>,
+    /// Whether a client is converting the status into the error that its method declares.
+    is_declared: bool,
 }
 
 /// Whether a handler has seen the call.
@@ -122,6 +126,8 @@ impl Status {
             wrong_codec: false,
             explains_source: false,
             detail_type: None,
+            label: None,
+            is_declared: false,
         }))
     }
 
@@ -228,7 +234,11 @@ impl Status {
     pub(crate) fn of_handler(mut self) -> Self {
         self.0.accepted = Accepted::Maybe;
         self.0.wrong_codec = false;
-        // The caller may have another version of the type, also in this process.
+        self.without_detail_type()
+    }
+
+    /// Forgets the Rust type of the detail. The caller may have another version of the type, also in this process.
+    pub(crate) fn without_detail_type(mut self) -> Self {
         self.0.detail_type = None;
         self
     }
@@ -240,9 +250,11 @@ impl Status {
         self
     }
 
-    /// Returns the Rust type that has written the typed detail, if that has happened in this process.
-    pub(crate) fn detail_type(&self) -> Option<TypeId> {
-        self.0.detail_type
+    /// Returns the Rust type that has written the detail with this URL, if that has happened in this process.
+    pub(crate) fn detail_type(&self, type_url: &str) -> Option<TypeId> {
+        // An error enum writes the first detail. The program may have added others.
+        let first = self.0.details.first()?;
+        self.0.detail_type.filter(|_| first.type_url == type_url)
     }
 
     pub(crate) fn with_detail_type(mut self, of: TypeId) -> Self {
@@ -250,9 +262,29 @@ impl Status {
         self
     }
 
+    /// Maximum size of a label, which is 1 KiB in a trailer.
+    pub(crate) const MAX_LABEL_BYTES: usize = 768;
+
+    pub(crate) fn label(&self) -> Option<&Bytes> {
+        self.0.label.as_ref().filter(|_| !self.0.details.is_empty())
+    }
+
+    /// Sets the label, cut to its limit.
+    pub(crate) fn with_label(mut self, label: &[u8]) -> Self {
+        let kept = label.chunks(Self::MAX_LABEL_BYTES).next();
+        self.0.label = kept.map(Bytes::copy_from_slice);
+        self
+    }
+
+    /// Returns whether this is the conversion into the error that the client's method declares. Later conversions are not.
+    pub(crate) fn take_is_declared(&mut self) -> bool {
+        std::mem::take(&mut self.0.is_declared)
+    }
+
     /// Removes the details of this type.
     pub(crate) fn without_detail(mut self, type_url: &str) -> Self {
         self.0.details.retain(|it| it.type_url != type_url);
+        self.0.detail_type = None;
         self.0.raw_details = None;
         self
     }
@@ -273,12 +305,13 @@ impl Status {
 
     /// Converts the status into the error that the caller receives.
     #[cold]
-    pub(crate) fn returned<E: From<Self>>(self) -> E {
+    pub(crate) fn returned<E: From<Self> + 'static>(self) -> E {
         let mut status = self.of_this_call();
         status.0.wrong_codec = false;
         if status.0.accepted == Accepted::No {
             status.0.accepted = Accepted::NoAndReturned;
         }
+        status.0.is_declared = TypeId::of::<E>() != TypeId::of::<Self>();
         status.into()
     }
 
@@ -314,6 +347,8 @@ impl fmt::Debug for Status {
             wrong_codec: _,
             explains_source: _,
             detail_type: _,
+            label: _,
+            is_declared: _,
         } = &*self.0;
         let mut out = f.debug_struct("Status");
         out.field("code", code).field("message", message);

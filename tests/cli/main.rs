@@ -28,3 +28,4 @@ mod stock;
 mod tunnel;
 mod tutorial;
 mod user;
+mod versions;

@@ -49,6 +49,12 @@ impl Notes<'_> {
             .iter()
             .map(|it| (&it.ident, it.tag as i32, it.is_chosen));
         self.add(tag, variant, members.collect(), name);
+        let tag = Literal::u32_unsuffixed(tag);
+        let unsent = fields
+            .iter()
+            .filter(|it| !it.is_sent)
+            .map(|it| name(&it.ident));
+        self.all.extend(unsent.map(|it| quote!(Gated(#tag, #it))));
     }
 
     /// Adds the notes of the type's members, or of the fields of its variant with this tag.

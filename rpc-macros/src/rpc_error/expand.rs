@@ -104,6 +104,14 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
         // A status with another code comes from another enum with the same name.
         quote!(#(#cfgs)* (__rpc::Code::#code, __rpc::Option::Some(#detail::#name #from)) => Self::#name #to)
     });
+    let described = variants.iter().map(
+        |Variant {
+             cfgs, ident, text, ..
+         }| {
+            let name = ident.unraw().to_string();
+            quote!(#(#cfgs)* Self::#ident { .. } => (#name, #text))
+        },
+    );
     quote! {
         #[::blixard_rpc::message]
         #[proto_name(#proto_name)]
@@ -111,6 +119,14 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
         #(#attrs)*
         enum #detail {
             #(#declared),*
+        }
+        impl __rpc::ErrorMessage for #detail {
+            const TYPE_URL: &'static __rpc::str = #type_url;
+            fn variant(&self) -> (&'static __rpc::str, &'static __rpc::str) {
+                match self {
+                    #(#described,)*
+                }
+            }
         }
         impl __rpc::Detailed for #ident {
             const PACKAGE: &'static str = #package;
@@ -123,14 +139,14 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
                 let text = #text;
                 let (code, detail) = match error {
                     #(#to_detail,)*
-                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(status, #type_url),
+                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(status),
                 };
-                __rpc::with_detail(Self::new(code, text), #type_url, &detail)
+                __rpc::with_variant(Self::new(code, text), &detail)
             }
         }
         impl ::core::convert::From<__rpc::Status> for #ident {
-            fn from(status: __rpc::Status) -> Self {
-                match (status.code(), __rpc::detail::<#detail>(&status, #type_url)) {
+            fn from(mut status: __rpc::Status) -> Self {
+                match (status.code(), __rpc::sent_variant::<#detail>(&mut status)) {
                     #(#from_detail,)*
                     _ => Self::#other_statuses(status),
                 }

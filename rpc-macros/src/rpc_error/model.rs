@@ -29,6 +29,8 @@ pub(super) struct Variant {
     /// Variant of `Code`.
     pub(super) code: Ident,
     pub(super) message: Option<LitStr>,
+    /// The format string of `message` or of thiserror, which is empty without both.
+    pub(super) text: String,
     pub(super) payload: Payload,
 }
 

@@ -154,7 +154,17 @@ fn detail_variant(
             }
         },
     };
+    let of_thiserror = || {
+        let list = of_name(&variant.attrs, "error")
+            .next()?
+            .meta
+            .require_list()
+            .ok()?;
+        syn::parse2(list.tokens.clone().into_iter().next()?.into()).ok()
+    };
+    let text = settings.message.clone().or_else(of_thiserror);
     Some(Variant {
+        text: text.map(|it| it.value()).unwrap_or_default(),
         ident: variant.ident.clone(),
         cfgs: of_name(&variant.attrs, "cfg").cloned().collect(),
         attrs: carried(&variant.attrs),

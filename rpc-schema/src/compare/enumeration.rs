@@ -1,5 +1,6 @@
 //! Compares the values of enums, their numbers and their names.
 
+use blixard_rpc::proto::outline::Counterpart;
 use prost_types::{EnumDescriptorProto, EnumValueDescriptorProto};
 
 use super::{breaks::Whom, sides::Sides};
@@ -94,16 +95,15 @@ fn value(
     new: &EnumDescriptorProto,
 ) {
     let place = format!("{name}.{} ({})", was.name(), was.number());
-    let called = new.value.iter().find(|is| is.name() == was.name());
     let numbered = new.value.iter().find(|is| is.number() == was.number());
     let reserve = format!(
         "write `#[reserved({}, \"{}\")]` before the enum",
         was.number(),
         was.name()
     );
-    match (called, numbered) {
-        (Some(is), _) if is.number() == was.number() => {}
-        (Some(is), _) => sides.report_instead(
+    match Counterpart::of(was, &new.value, |it| (it.name(), it.number())) {
+        Counterpart::Same(_) => {}
+        Counterpart::Moved(is) => sides.report_instead(
             Whom::Running,
             place,
             format!("its number is now {}", is.number()),
@@ -113,7 +113,7 @@ fn value(
             },
             format!("keep the number {}", was.number()),
         ),
-        (None, Some(is)) => sides.report_instead(
+        Counterpart::Renamed(is) => sides.report_instead(
             Whom::Text,
             place,
             format!("`{}` now has its number", is.name()),
@@ -124,7 +124,7 @@ fn value(
             ),
             format!("keep the old name; or, if the meaning changed, use another number for `{}`, and {reserve}", is.name()),
         ),
-        (None, None) => {
+        Counterpart::Removed => {
             let number = new
                 .reserved_range
                 .iter()

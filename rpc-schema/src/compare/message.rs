@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use blixard_rpc::proto::outline::Counterpart;
 use prost_types::{DescriptorProto, FieldDescriptorProto, descriptor_proto::ReservedRange};
 
 use super::{breaks::Whom, field, index::is_map_entry, sides::Sides};
@@ -61,10 +62,9 @@ fn place(message: &str, field: &FieldDescriptorProto) -> String {
 fn field_of(sides: &mut Sides<'_>, name: &str, was: &FieldDescriptorProto, new: &DescriptorProto) {
     let place = place(name, was);
     let numbered = new.field.iter().find(|is| is.number() == was.number());
-    let called = new.field.iter().find(|is| is.name() == was.name());
-    match (numbered, called) {
-        (Some(is), _) if is.name() == was.name() => field::compare(sides, &place, was, is),
-        (_, Some(is)) => sides.report_instead(
+    match Counterpart::of(was, &new.field, |it| (it.name(), it.number())) {
+        Counterpart::Same(is) => field::compare(sides, &place, was, is),
+        Counterpart::Moved(is) => sides.report_instead(
             Whom::Running,
             &place,
             format!("its number is now {}", is.number()),
@@ -82,7 +82,7 @@ fn field_of(sides: &mut Sides<'_>, name: &str, was: &FieldDescriptorProto, new: 
             },
             format!("write `#[tag({})]` before it", was.number()),
         ),
-        (Some(is), None) => {
+        Counterpart::Renamed(is) => {
             // If the types are compatible, the field was renamed. Otherwise a new field has taken the number of a removed field.
             let same = sides.apart(|sides| field::compare(sides, &place, was, is));
             if same.iter().any(|found| found.whom == Whom::Running) {
@@ -107,7 +107,7 @@ fn field_of(sides: &mut Sides<'_>, name: &str, was: &FieldDescriptorProto, new: 
                 field::compare(sides, &place, was, is);
             }
         }
-        (None, None) => removed(sides, &place, was, new),
+        Counterpart::Removed => removed(sides, &place, was, new),
     }
 }
 

@@ -98,25 +98,16 @@ impl Declared {
         wanted.is_some_and(|id| Self::of(method).is_some_and(|it| HEXLOWER.encode(&it.id) == id))
     }
 
-    /// Returns whether a claim is about other types than these.
-    pub(crate) fn differs_from(&self, claim: &Claim) -> bool {
-        claim.parts().is_some_and(|it| *it.1 != self.id)
-    }
-
     /// Removes a typed detail that has the name of one of this method's errors, but another Rust type.
-    /// If the client has another version of the method, its error may be another type too.
-    pub(crate) fn without_foreign_detail(&self, status: Status, is_other_version: bool) -> Status {
-        let Some(written) = status.detail_type() else {
-            return status;
-        };
-        if !is_other_version && self.errors.iter().any(|(_, own)| *own == written) {
-            return status;
+    pub(crate) fn without_foreign_detail(&self, mut status: Status) -> Status {
+        for (name, _) in &self.errors {
+            let url = format!("type.googleapis.com/{name}");
+            let is_foreign = |written| self.errors.iter().all(|(_, own)| *own != written);
+            if status.detail_type(&url).is_some_and(is_foreign) {
+                status = status.without_detail(&url);
+            }
         }
-        let urls = self
-            .errors
-            .iter()
-            .map(|(name, _)| format!("type.googleapis.com/{name}"));
-        urls.fold(status, |status, url| status.without_detail(&url))
+        status
     }
 }
 

@@ -25,9 +25,9 @@ pub(crate) enum Verdict {
     Unknown,
 }
 
-/// The latest verdicts of one server, by the id of the client's outline.
+/// The latest verdicts of one server, by the ids of the client's and the server's outlines.
 #[derive(Debug, Default)]
-pub(crate) struct Verdicts(Mutex<VecDeque<(Id, Verdict)>>);
+pub(crate) struct Verdicts(Mutex<VecDeque<([Id; 2], Verdict)>>);
 
 impl Verdicts {
     /// Compares the claim of a client with the types of the server's method.
@@ -40,7 +40,7 @@ impl Verdicts {
         if *id == own.id || id[..4] != own.id[..4] {
             return Verdict::Agrees;
         }
-        if let Some((_, verdict)) = lock(&self.0).iter().find(|it| it.0 == *id) {
+        if let Some((_, verdict)) = lock(&self.0).iter().find(|it| it.0 == [*id, own.id]) {
             return verdict.clone();
         }
         if purpose == Claim::ID {
@@ -58,7 +58,7 @@ impl Verdicts {
         let verdict = conflict.map_or(Verdict::Agrees, |it| Verdict::Conflicts(it.into()));
         let mut latest = lock(&self.0);
         latest.truncate(MAX_VERDICTS - 1);
-        latest.push_front((*id, verdict.clone()));
+        latest.push_front(([*id, own.id], verdict.clone()));
         verdict
     }
 }

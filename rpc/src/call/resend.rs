@@ -6,6 +6,9 @@
 //!   encode a call again.
 //! - All messages of the request are still available, and the deadline permits the delay.
 //!
+//! A server's request for the outline of a call is no failure. The innermost loop answers it at once,
+//! so that the layers and policies above never see it.
+//!
 //! A [`Policy`] decides where each attempt goes, how long to wait, and when to give up.
 
 use std::{
@@ -59,6 +62,9 @@ pub(crate) fn send(
                 }
                 Err(status) => status.of_this_call(),
             };
+            if kept.request.add_outline_for(&status) && kept.rewind() {
+                continue;
+            }
             was_accepted |= status.was_accepted();
             // Boxed to keep the future of successful calls small.
             Box::pin(wait_to_resend(&mut policy, &mut kept, status, was_accepted)).await?;

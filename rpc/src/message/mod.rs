@@ -57,7 +57,7 @@
 //!
 //! | Rust | protobuf |
 //! |---|---|
-//! | `bool`, `i32`, `i64`, `u32`, `u64`, `f32`, `f64` | `bool`, `int32`, `int64`, `uint32`, `uint64`, `float`, `double` |
+//! | `bool`, `i32`, `i64`, `u32`, `u64`, `f32`, `f64` | `bool`, `int32`, `int64`, `uint32`, `uint64`, `float`, `double`; an integer that does not fit is an error |
 //! | `i8`, `i16`, `u8`, `u16` | `int32`, `uint32`; a value that does not fit is an error |
 //! | `String` | `string` |
 //! | `Vec<u8>`, `Bytes`, `[u8; N]` | `bytes`; `Bytes` share the buffer of a protobuf message; a length other than `N` is an error |

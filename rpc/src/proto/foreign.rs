@@ -97,7 +97,7 @@ macro_rules! text {
     };
 }
 
-text!(Uuid, "Uuid", "a UUID", Defaulted, Ok(Self::nil()));
+text!(Uuid, "Uuid", "a UUID", Uuid, Ok(Self::nil()));
 text!(char, "char", "a single character");
 text!(IpAddr, "IpAddr", "an IP address");
 text!(Ipv4Addr, "Ipv4Addr", "an IPv4 address");

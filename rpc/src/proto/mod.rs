@@ -61,4 +61,4 @@ pub use schema::{
     SchemaError, ServiceInfo, TypeBody, TypeInfo, ValueType, VariantInfo, VariantPayload, file,
     file_set, print, text, texts,
 };
-pub(crate) use schema::{Originals, outlines, partition};
+pub(crate) use schema::{Originals, outline_of_error, outlines, partition};

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::{
     DecodeError, Field, FieldType, Input, Key, Schema, Value, ValueType,
     encode::{slice, varint},
+    outline::Nature,
 };
 
 macro_rules! scalar {
@@ -207,7 +208,7 @@ macro_rules! delimited {
         take($input:ident) $take:expr,
         absent() $absent:expr,
         serialize($ser_value:ident, $serializer:ident) $serialize:expr,
-        deserialize($deserializer:ident) $deserialize:expr) => {
+        deserialize($deserializer:ident) $deserialize:expr $(, nature() $nature:expr)?) => {
         impl<$($generics)*> Value for $type {
             const WIRE: WireType = WireType::LengthDelimited;
 
@@ -240,7 +241,7 @@ macro_rules! delimited {
             }
 
             fn value_type(_: &mut Schema) -> ValueType {
-                ValueType::scalar(Type::$proto, $rust)
+                ValueType::scalar(Type::$proto, $rust)$(.with($nature))?
             }
 
             #[inline]
@@ -293,7 +294,8 @@ as_slice(value) value,
 take(input) exactly(input.slice()?),
 absent() [0; N],
 serialize(value, serializer) serializer.serialize_bytes(value),
-deserialize(deserializer) deserializer.deserialize_bytes(ArrayVisitor));
+deserialize(deserializer) deserializer.deserialize_bytes(ArrayVisitor),
+nature() Nature::Array(N as u32));
 
 fn exactly<const N: usize>(bytes: &[u8]) -> Result<[u8; N], DecodeError> {
     bytes

@@ -1,7 +1,9 @@
-//! [`Checked`]: keeps the user's layers from reporting a call as not accepted after its handler has run.
+//! [`Checked`]: keeps the user's layers from reporting a call as not accepted after its handler has run, and
+//! from disturbing the comparison of schemas.
 
 use futures_util::TryFutureExt as _;
 
+use super::conflicts::Question;
 use crate::size_limits::SizeLimits;
 use crate::{
     agreement::{Claimed, Declared},
@@ -18,18 +20,22 @@ impl<D: Dispatch> Dispatch for Checked<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.executions.watch();
         let method = request.method.descriptor();
-        let is_other_version = request.claimed == Claimed::Other
-            && (method.and_then(Declared::of).zip(request.claim()))
-                .is_some_and(|(own, claim)| own.differs_from(claim));
+        let question = (request.claimed == Claimed::Other).then(|| Question::of(&mut request));
         self.0.dispatch(request).map_err(move |status| {
-            // The error of a layer may have the same name as that of the method, and no comparison has covered it.
-            match method
-                .filter(|_| status.detail_type().is_some())
-                .and_then(Declared::of)
-            {
-                Some(declared) => check(declared.without_foreign_detail(status, is_other_version)),
-                None => check(status),
+            // Layers may have rewritten the question. It no longer applies if one of them has run a handler.
+            let question = question.and_then(|it| it.asked()).map(&check);
+            if let Some(question) = question.filter(|it| !it.was_accepted()) {
+                return question;
             }
+            // The error of a layer may have the same name as that of the method.
+            let declared = method
+                .filter(|_| !status.details().is_empty())
+                .and_then(Declared::of);
+            let status = match declared {
+                Some(declared) => declared.without_foreign_detail(status),
+                None => status,
+            };
+            check(status.without_detail_type())
         })
     }
 

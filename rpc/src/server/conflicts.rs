@@ -1,5 +1,7 @@
 //! Refuses and reports the calls whose client and server could misread each other's values.
 
+use std::sync::{Arc, OnceLock};
+
 use crate::{
     agreement::{Claimed, Declared, Verdict, Verdicts},
     call::{Request, Response},
@@ -23,9 +25,18 @@ pub(super) fn check(
     let (Some(claim), Some(own)) = (request.claim(), Declared::of(method)) else {
         return Ok(());
     };
+    let verdicts = request
+        .extension::<Arc<Verdicts>>()
+        .map_or(verdicts, Arc::as_ref);
     let reason = match verdicts.judge(claim, own) {
         Verdict::Agrees => return Ok(()),
-        Verdict::Unknown => return Err(Declared::ask(method.path, claim)),
+        Verdict::Unknown => {
+            let status = Declared::ask(method.path, claim);
+            if let Some(Question(asked)) = request.extension() {
+                asked.get_or_init(|| status.clone());
+            }
+            return Err(status);
+        }
         Verdict::Conflicts(reason) => reason,
     };
     let (path, is_tolerated) = (method.path, request.extension::<Tolerate>().is_some());
@@ -44,25 +55,50 @@ pub(super) fn check(
     .with_not_accepted())
 }
 
-/// The layer of `Router::tolerate_schema_conflicts`, and the extension that marks its requests.
-pub(super) struct Tolerate;
+/// The refusal with which the server asks for the outline of a call, as it was before the layers saw it.
+#[derive(Clone, Default)]
+pub(super) struct Question(Arc<OnceLock<Status>>);
 
-impl Layer for Tolerate {
-    type Dispatch<D: Dispatch> = Tolerating<D>;
+impl Question {
+    #[cold]
+    pub(super) fn of(request: &mut Request) -> Self {
+        request.extension().cloned().unwrap_or_else(|| {
+            let question = Self::default();
+            request.set_extension(question.clone());
+            question
+        })
+    }
 
-    fn layer<D: Dispatch>(&self, inner: D) -> Tolerating<D> {
-        Tolerating { inner }
+    pub(super) fn asked(&self) -> Option<Status> {
+        self.0.get().cloned()
     }
 }
 
-pub(super) struct Tolerating<D> {
-    inner: D,
+/// Marks the requests of a router with `tolerate_schema_conflicts`.
+#[derive(Clone)]
+pub(super) struct Tolerate;
+
+/// A layer that passes [`Tolerate`] or an `Arc` of [`Verdicts`] to [`check`].
+pub(super) struct Provide<T>(pub(super) T);
+
+impl<T: Clone + Send + Sync + 'static> Layer for Provide<T> {
+    type Dispatch<D: Dispatch> = Providing<D, T>;
+
+    fn layer<D: Dispatch>(&self, inner: D) -> Providing<D, T> {
+        let value = self.0.clone();
+        Providing { inner, value }
+    }
 }
 
-impl<D: Dispatch> Dispatch for Tolerating<D> {
+pub(super) struct Providing<D, T> {
+    inner: D,
+    value: T,
+}
+
+impl<D: Dispatch, T: Clone + Send + Sync + 'static> Dispatch for Providing<D, T> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         if request.claimed != Claimed::Nothing {
-            request.set_extension(Tolerate);
+            request.set_extension(self.value.clone());
         }
         self.inner.dispatch(request)
     }

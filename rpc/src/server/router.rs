@@ -4,14 +4,13 @@ use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use super::{
     checked::Checked,
-    conflicts::Tolerate,
+    conflicts::{Provide, Tolerate},
     lookup::{is_plain, no_such_service, not_a_path, resolve, service_of},
     service::{Server, Service},
 };
 use crate::size_limits::SizeLimits;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-use crate::{call::Hook, peers::Presence};
 use crate::{
+    agreement::Verdicts,
     call::{Codec, Encoding, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     connection::ChannelState,
     dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, lowest},
@@ -21,6 +20,8 @@ use crate::{
     status::Result,
     text::warn,
 };
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+use crate::{call::Hook, peers::Presence};
 
 /// Combines several services into one [`Dispatch`], which transports serve and clients can call in memory.
 ///
@@ -84,6 +85,8 @@ impl Router {
         descriptor: &'static ServiceDescriptor,
         dispatch: impl Dispatch,
     ) -> Self {
+        // The dispatch may create a server for each call, which would compare the schemas each time.
+        let dispatch = Provide(Arc::<Verdicts>::default()).layer(dispatch);
         self.add_channel(descriptor, Channel::new(Checked(dispatch)))
     }
 
@@ -195,10 +198,11 @@ impl Router {
     /// Runs calls whose client and server could misread each other's values, and only logs a warning. By
     /// default, such calls fail with `FAILED_PRECONDITION`.
     ///
+    /// The setting belongs on the router to which the service was added. It does not pass a relay or a service of tonic.
     /// The metric and inspection still show the conflicts. The [guide](crate::guide::upgrading) explains them.
     #[must_use]
     pub fn tolerate_schema_conflicts(self) -> Self {
-        self.layer(Tolerate)
+        self.layer(Provide(Tolerate))
     }
 
     /// Lists the connections on which iroh and gRPC serve this router in `peers`.

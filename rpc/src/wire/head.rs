@@ -261,6 +261,9 @@ impl StatusHead {
         if !status.was_accepted() {
             put_varint(out, 5, 1);
         }
+        if let Some(label) = status.label() {
+            put_bytes(out, 8, label);
+        }
         if let Some(raw) = status.raw_details() {
             if raw.len() <= room_bytes {
                 put_bytes(out, 6, raw);
@@ -300,7 +303,7 @@ impl StatusHead {
     pub(crate) fn decode_within(mut bytes: &[u8], sizes: SizeLimits) -> Result<Status, WireError> {
         let (mut code, mut message, mut not_accepted) = (0, "", false);
         let mut metadata = Metadata::new();
-        let (mut details, mut raw_details) = (Vec::new(), None);
+        let (mut details, mut raw_details, mut label) = (Vec::new(), None, &[][..]);
         let mut is_omitted = false;
         let mut room_bytes = details_limit_bytes(sizes);
         let mut limits = EntryLimits::new(sizes);
@@ -329,6 +332,7 @@ impl StatusHead {
                         added => added?,
                     }
                 }
+                (8, Value::Bytes(value)) => label = value,
                 _ => {}
             }
         }
@@ -336,7 +340,9 @@ impl StatusHead {
         if code == Code::Ok {
             return Err(WireError::Malformed("status: an Error frame with code OK"));
         }
-        let mut status = Status::new(code, message).with_metadata(metadata);
+        let mut status = Status::new(code, message)
+            .with_metadata(metadata)
+            .with_label(label);
         for detail in details {
             status = status.with_detail(detail);
         }

@@ -173,3 +173,21 @@ fn check<T: Message + Debug>(value: &T, says: Option<&str>) {
         }
     }
 }
+
+#[test]
+fn a_missing_value_without_a_default_names_its_field() {
+    #[message]
+    #[derive(Debug)]
+    struct Host {
+        name: String,
+        address: IpAddr,
+    }
+
+    let status = Host::decode(Codec::Protobuf, Default::default()).unwrap_err();
+    assert!(
+        status
+            .message()
+            .contains("Host.address: the field is missing"),
+        "{status}"
+    );
+}

@@ -4,6 +4,7 @@
 
 mod errors;
 mod extremes;
+mod labels;
 mod large;
 mod reports;
 mod rules;

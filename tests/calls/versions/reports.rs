@@ -1,15 +1,16 @@
 //! What the comparison of schemas costs, and what it shows to callers and to operators.
 
 use blixard_rpc::{
-    Code, Context, Router, Status,
+    Channel, Code, Context, Dispatch as _, Layer as _, Router, Status,
+    call::Request,
     inspect::{Inspect as _, InspectClient, Query},
-    middleware::{Authorize, Caller, Measure},
+    middleware::{Authorize, Caller, Measure, Next, from_fn},
     observe::{Metrics, names::SCHEMA_CONFLICTS_TOTAL},
 };
 
 use super::{
     service::{
-        Handlers, assert_refused,
+        Handlers, assert_refused, new,
         old::{File, Note, Store as _, StoreClient},
     },
     ways::{Way, grpc, iroh, memory},
@@ -18,7 +19,10 @@ use super::{
 #[tokio::test]
 async fn only_the_first_call_of_another_version_is_sent_again() {
     async fn check(way: impl AsyncFn(Router) -> Way) {
-        for (version, expected) in [Handlers::of_old, Handlers::of_new].into_iter().zip([0, 1]) {
+        for (version, expected) in [Handlers::of_old, Handlers::of_new, server_for_each_call]
+            .into_iter()
+            .zip([0, 1, 1])
+        {
             let metrics = Metrics::new();
             let (channel, _server) =
                 way(version(&Handlers::default()).layer(Measure::server(&metrics))).await;
@@ -36,6 +40,41 @@ async fn only_the_first_call_of_another_version_is_sent_again() {
             assert_eq!(value(&metrics, r#"method="Echo",code="OK"}"#), 5);
         }
     }
+    check(iroh).await;
+    check(grpc).await;
+}
+
+fn server_for_each_call(handlers: &Handlers) -> Router {
+    let (inner, handlers) = (handlers.of_new(), handlers.clone());
+    let create = from_fn(move |request: Request, _: Next| {
+        let server = new::StoreServer::new(handlers.clone());
+        async move { server.dispatch(request).await }
+    });
+    Router::new().add_dispatch(new::StoreService::descriptor(), create.layer(inner))
+}
+
+#[tokio::test]
+async fn layers_that_rewrite_errors_do_not_disturb_compatible_calls() {
+    async fn check(way: impl AsyncFn(Router) -> Way) {
+        let hide = || {
+            from_fn(|request: Request, next: Next| async move {
+                next.run(request)
+                    .await
+                    .map_err(|_| Status::internal("hidden"))
+            })
+        };
+        let handlers = Handlers::default();
+        let (channel, _server) = way(handlers.of_new().layer(hide())).await;
+        let client = StoreClient::new(Channel::new(hide().layer(channel)));
+        client
+            .echo(&Context::background(), Note::default())
+            .await
+            .unwrap();
+        let notes = client.repeat(Note::default()).await.unwrap();
+        notes.collect().await.unwrap();
+        assert_eq!(handlers.take(), ["echo", "repeat"]);
+    }
+    check(memory).await;
     check(iroh).await;
     check(grpc).await;
 }

@@ -53,7 +53,12 @@ fn numbers_that_follow_from_the_order_are_checked_by_name() {
         { #[message] enum Action { Stop, Reload, WipeAll, #[unknown] Other(i32) } } Action,
         { #[message] enum NextStep { Stop, WipeAll, #[unknown] Other(i32) } } NextStep
             => "`Action.WipeAll = 2` and the server has `NextStep.WipeAll = 1`";
-        { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct B { #[tag(1)] y: u32, #[tag(2)] z: u32 } } B => ACCEPTED;
+        { #[message] struct A { #[tag(1)] x: u32, #[tag(2)] y: u32 } } A, { #[message] struct B { #[tag(1)] y: u32, #[tag(2)] z: u32 } } B => ACCEPTED;
+        { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct A { #[tag(2)] y: u32, #[tag(1)] z: u32 } } A => ACCEPTED;
+        { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct A { #[tag(1)] y: u32 } } A => "`A.y: uint32 = 2`";
+        { #[message] enum A { Unset = 0, Low = 1, #[unknown] Other(i32) } } A, { #[message] enum A { Low, High, #[unknown] Other(i32) } } A => "`A.Low = 1`";
+        { #[message] struct A { _y: u32 } } A, { #[message] struct A { x: u32, y: u32 } } A => "`A.y: uint32 = 2`";
+        { #[message] struct A { nick: String, #[not_sent] secret: String } } A, { #[message] struct A { secret: String } } A => "`#[not_sent]`";
         { #[message] enum A { X = 0, Y = 1, #[unknown] Other(i32) } } A, { #[message] enum A { Y = 0, X = 1, #[unknown] Other(i32) } } A => ACCEPTED;
         { #[message] struct A { #[tag(1)] x: u32 } } A, { #[message] struct A { #[tag(1)] x: String } } A => "the wire formats differ";
         { #[message] struct A { x: String, y: u32 } } A, { #[message] struct A { #[not_sent] x: String, y: u32 } } A => ACCEPTED;
@@ -70,9 +75,13 @@ fn wrappers_and_forms_are_compared() {
         { #[message] struct A { id: u32 } } A, { #[message] struct A { id: u32 } #[message] struct B { id: u32, related: Vec<A> } } B => ACCEPTED;
         {} BTreeSet<u32>, {} Vec<u32> => "a set drops the duplicates";
         {} Option<BTreeSet<u32>>, {} Option<Vec<u32>> => "a set drops the duplicates";
+        { #[message] struct A { x: Option<Vec<u32>>, y: Option<BTreeSet<u32>> } } A,
+        { #[message] struct A { x: Option<Vec<u32>>, y: Option<Vec<u32>> } } A => "a set drops the duplicates";
+        {} Vec<Duration>, { #[message] struct A { millis: u32 } } Vec<A> => "seconds and nanoseconds";
         {} Vec<u32>, {} BTreeSet<u32> => ACCEPTED;
         {} u64, { #[message] struct A { count: u64, value: u64 } } A => ACCEPTED;
         {} Duration, {} SystemTime => "a duration is read as a point in time";
+        {} Vec<u8>, {} uuid::Uuid => "another meaning";
         {} String, {} Json<String> => "another meaning";
         {} Option<u32>, {} u32 => "an unset field";
         {} u32, {} Option<u32> => "an unset field";
@@ -91,6 +100,29 @@ fn numbers_may_change_if_the_reader_notices_what_does_not_fit() {
         // prost truncates the seconds, which are an `int64`.
         {} prost_types::Duration, { #[message] struct A { seconds: i64, nanos: i64 } } A => "`Duration.nanos: int32 = 2`";
         { #[message] struct A { seconds: i64, nanos: i64 } } A, {} prost_types::Duration => ACCEPTED;
+    }
+}
+
+#[test]
+fn an_omitted_value_does_not_become_another_default() {
+    check! {
+        {} uuid::Uuid, {} String => "`value: Uuid = 1` and the server has `value: string = 1`: an empty value";
+        {} HashMap<u32, uuid::Uuid>, {} HashMap<u32, std::path::PathBuf> => "another default";
+        {} Vec<u8>, {} [u8; 4] => "another default";
+        {} [u8; 32], {} [u8; 16] => "`value: [u8; 32] = 1` and the server has `value: [u8; 16] = 1`";
+        {} String, {} uuid::Uuid => ACCEPTED;
+        {} Vec<[u8; 4]>, {} Vec<Vec<u8>> => ACCEPTED;
+    }
+}
+
+#[test]
+fn an_enum_is_a_number_only_in_a_field_with_a_tag() {
+    check! {
+        {} u32, { #[message] enum E { X, #[unknown] Other(i32) } } E => "another meaning";
+        {} u32, {} blixard_services::health::HealthCheckResponse => ACCEPTED;
+        {} u64, {} blixard_services::health::HealthCheckResponse => "negative numbers";
+        {} u32, { #[message] struct A { #[tag(1)] x: bool } } A => ACCEPTED;
+        {} bool, { #[message] struct A { #[tag(1)] x: u32 } } A => "is read as true";
     }
 }
 

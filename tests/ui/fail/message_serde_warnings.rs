@@ -1,3 +1,5 @@
+#![deny(deprecated)]
+
 use blixard_rpc::{RpcError, Status, message};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +18,20 @@ pub struct User {
     note: String,
     #[serde(default, rename = "id")]
     name: String,
+    #[serde(default)]
+    retries: Retries,
+    #[serde(with = "u64")]
+    #[convert(text)]
+    key: u64,
+}
+
+#[message]
+pub struct Retries(u32);
+
+impl Default for Retries {
+    fn default() -> Self {
+        Self(3)
+    }
 }
 
 #[message]

@@ -216,7 +216,7 @@ impl<T, E> Streaming<T, E> {
         decode: Decode<T>,
     ) -> Self
     where
-        E: From<Status>,
+        E: From<Status> + 'static,
     {
         let items = Decoded::new(body, codec, limit_bytes, path, decode);
         Self::of(Source::Wire(items, Status::returned))

@@ -9,16 +9,22 @@ use prost_types::field_descriptor_proto::Type;
 
 use super::{
     model::{Declaration, Form, Member, Name, Numbering, Outline},
-    rules::{Cardinality, Change, FieldKind, Nature, ValueKind, type_name},
+    rules::{Cardinality, Change, Counterpart, FieldKind, Nature, ValueKind, type_name},
 };
 
 /// Returns the description of the first conflict: both declarations, the effect and the remedy.
 pub(crate) fn conflict(client: &Outline, server: &Outline) -> Option<String> {
-    let errors = server.errors.iter().filter_map(|(name, own)| {
-        // A detail with another name is not decoded at all.
-        let (_, other) = client.errors.iter().find(|it| it.0 == *name)?;
-        Some(("error", [*other, *own]))
-    });
+    let errors = server
+        .errors
+        .iter()
+        .enumerate()
+        .filter_map(|(at, (name, own))| {
+            // A detail with another name is not decoded at all. The call and its stream can have two
+            // enums with the same name, which are in this order.
+            let mut candidates = client.errors.get(at).into_iter().chain(&client.errors);
+            let (_, other) = candidates.find(|it| it.0 == *name)?;
+            Some(("error", [*other, *own]))
+        });
     let parts = [
         ("request", [client.request, server.request]),
         ("response", [client.response, server.response]),
@@ -114,6 +120,9 @@ impl Pair<'_> {
             (Form::Time, Form::Time) if client.name != server.name => {
                 "a duration is read as a point in time, or the reverse"
             }
+            (Form::Time, _) | (_, Form::Time) if self.types.into_iter().any(is_no_time) => {
+                "the seconds and nanoseconds of a time are read as other fields, or the reverse"
+            }
             (Form::Struct, Form::Choice) | (Form::Choice, Form::Struct)
                 if self.types.iter().all(|it| !it.members.is_empty())
                     && (self.types.into_iter().any(has_order) || self.common().count() > 1) =>
@@ -129,19 +138,22 @@ impl Pair<'_> {
         Some(describe(sides, effect, SAME_TYPE))
     }
 
-    /// Finds a name whose number follows from the order on both sides, and differs.
+    /// Finds a name whose number follows from the order on at least one side, and differs.
     fn moved(&self) -> Option<String> {
         let [client, server] = self.types;
-        let by_name: HashMap<_, _> = by_order(client).map(|it| (it.name, it)).collect();
-        by_order(server).find_map(|own| {
-            let other = by_name.get(&own.name)?;
-            // Another name may have the same hash.
-            let is_in_place = client.member(own.number).is_some_and(|it| it.name == own.name);
-            (!is_in_place).then(|| {
-                let sides = [self.member(0, other), self.member(1, own)];
-                let effect = "the numbers follow from the order and differ, so the value arrives under another name or is lost";
-                describe(sides, effect, self.keep_numbers())
-            })
+        let by_name: HashMap<_, _> = named(client).map(|it| (it.name, it)).collect();
+        named(server).find_map(|own| {
+            let candidates = [client.member(own.number), by_name.get(&own.name).copied()];
+            let found = Counterpart::of(own, candidates.into_iter().flatten(), |it| (it.name, it.number));
+            let Counterpart::Moved(other) = found else {
+                return None;
+            };
+            if own.is_chosen() && other.is_chosen() {
+                return None;
+            }
+            let sides = [self.member(0, other), self.member(1, own)];
+            let effect = "the numbers follow from the order and differ, so the value arrives under another name or is lost";
+            Some(describe(sides, effect, self.keep_numbers()))
         })
     }
 
@@ -151,7 +163,7 @@ impl Pair<'_> {
         // Without this rule, a member of another platform would pass for a renamed one.
         let is_gated = |side: usize| self.types[1 - side].gated.contains(&members[side].name);
         if !is_chosen && members[0].name != members[1].name && (is_gated(0) || is_gated(1)) {
-            let effect = "`#[cfg]` has removed one of them from the other build, where its number belongs to another name";
+            let effect = "`#[cfg]` or `#[not_sent]` has removed one of them from the other build, where its number belongs to another name";
             return Some(describe(sides(), effect, self.keep_numbers()));
         }
         let (written, read) = (members[self.writer].kind?, members[1 - self.writer].kind?);
@@ -203,7 +215,7 @@ impl Pair<'_> {
 
     /// Describes a member, such as `` `File.size: uint64 = 2` ``.
     fn member(&self, side: usize, member: &Member) -> String {
-        // A peer sends no name with a chosen number.
+        // A peer sends no names of a `.proto` file.
         let other = self.types[1 - side].member(member.number);
         let name = match other {
             Some(other) if member.name == Name::default() => other.name,
@@ -220,15 +232,16 @@ impl Pair<'_> {
 
     fn kind(&self, side: usize, kind: FieldKind) -> String {
         let name = |value: ValueKind| match value.nature {
-            Nature::Json => "Json",
-            Nature::Postcard => "Postcard",
+            Nature::Json | Nature::Postcard | Nature::Uuid => format!("{:?}", value.nature),
+            Nature::Array(length) => format!("[u8; {length}]"),
             _ if value.is_declared() => {
-                self.text(side, self.outlines[side].types[value.declaration].name)
+                let declaration = &self.outlines[side].types[value.declaration];
+                self.text(side, declaration.name).to_owned()
             }
-            _ => type_name(value.proto),
+            _ => type_name(value.proto).to_owned(),
         };
         match (kind.cardinality, name(kind.value)) {
-            (Cardinality::One | Cardinality::Variant, value) => value.to_owned(),
+            (Cardinality::One | Cardinality::Variant, value) => value,
             (Cardinality::Optional, value) => format!("optional {value}"),
             (Cardinality::List, value) => format!("repeated {value}"),
             (Cardinality::Set, value) => format!("set<{value}>"),
@@ -250,9 +263,19 @@ impl Member {
     }
 }
 
-fn by_order(declaration: &Declaration) -> impl Iterator<Item = &Member> {
+fn named(declaration: &Declaration) -> impl Iterator<Item = &Member> {
     let members = declaration.members.iter();
-    members.filter(|it| it.numbering == Numbering::Order)
+    members.filter(|it| declaration.form.compares_name(it.numbering))
+}
+
+/// Returns whether a declaration has other members in the places of a time's fields.
+fn is_no_time(declaration: &Declaration) -> bool {
+    [(1, "seconds"), (2, "nanos")]
+        .into_iter()
+        .any(|(number, name)| {
+            let member = declaration.member(number);
+            member.is_some_and(|it| !it.is_chosen() && it.name != Name::of(name))
+        })
 }
 
 fn describe([client, server]: [String; 2], effect: impl Display, remedy: impl Display) -> String {

@@ -94,12 +94,12 @@ impl Writer {
         self.list(&declaration.gated, |out, name| out.bytes.extend(name.0));
         let mut next = 1;
         self.list(&declaration.members, |out, member| {
-            out.member(member, member.number != next);
+            out.member(declaration.form, member, member.number != next);
             next = member.number.wrapping_add(1);
         });
     }
 
-    fn member(&mut self, member: &Member, has_number: bool) {
+    fn member(&mut self, form: Form, member: &Member, has_number: bool) {
         let cardinality = match member.kind.map(|it| it.cardinality) {
             None => 0,
             Some(Cardinality::One) => 1,
@@ -114,7 +114,7 @@ impl Writer {
         if has_number {
             self.number(member.number as u32 as usize);
         }
-        if member.numbering == Numbering::Order {
+        if form.compares_name(member.numbering) {
             self.name(member.name);
         }
         if let Some(kind) = member.kind {
@@ -126,8 +126,12 @@ impl Writer {
     }
 
     fn value(&mut self, value: ValueKind) {
+        let nature = Nature::PLAIN.iter().take_while(|it| **it != value.nature);
         self.bytes
-            .push((value.nature as u8) << 5 | value.proto as u8);
+            .push((nature.count() as u8) << 5 | value.proto as u8);
+        if let Nature::Array(length) = value.nature {
+            self.number(length as usize);
+        }
         if value.is_declared() {
             self.number(value.declaration);
         }
@@ -158,12 +162,13 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn declaration(&mut self) -> Option<Declaration> {
         let mut next = 1;
+        let form = *Form::ALL.get(usize::from(self.byte()?))?;
         let declaration = Declaration {
-            form: *Form::ALL.get(usize::from(self.byte()?))?,
+            form,
             name: self.name()?,
             gated: self.list(Self::name)?,
             members: self.list(|input| {
-                let member = input.member(next)?;
+                let member = input.member(form, next)?;
                 next = member.number.wrapping_add(1);
                 Some(member)
             })?,
@@ -172,16 +177,17 @@ impl Reader<'_> {
         is_sorted.then_some(declaration)
     }
 
-    fn member(&mut self, next: i32) -> Option<Member> {
+    fn member(&mut self, form: Form, next: i32) -> Option<Member> {
         let head = self.byte()?;
         let numbering = *Numbering::ALL.get(usize::from(head & 3))?;
         let number = match head & 4 {
             0 => next,
             _ => u32::try_from(self.number()?).ok()? as i32,
         };
-        let name = match numbering {
-            Numbering::Order => self.name()?,
-            _ => Name::default(),
+        let name = if form.compares_name(numbering) {
+            self.name()?
+        } else {
+            Name::default()
         };
         let cardinality = match head >> 3 {
             0 => None,
@@ -211,7 +217,10 @@ impl Reader<'_> {
     fn value(&mut self) -> Option<ValueKind> {
         let byte = self.byte()?;
         let mut value = ValueKind::of(Type::try_from(i32::from(byte & 31)).ok()?);
-        value.nature = *Nature::ALL.get(usize::from(byte >> 5))?;
+        value.nature = match Nature::PLAIN.get(usize::from(byte >> 5)) {
+            Some(nature) => *nature,
+            None => Nature::Array(self.number()?.try_into().ok()?),
+        };
         if value.is_declared() {
             value.declaration = self.index()?;
         }

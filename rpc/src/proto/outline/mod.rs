@@ -14,4 +14,4 @@ pub(crate) use compare::conflict;
 pub(crate) use encoding::NAMED_BYTES;
 pub(crate) use encoding::{Encoded, MAX_OUTLINE_BYTES, identify};
 pub(crate) use model::{Declaration, Form, Member, Name, Numbering, Outline};
-pub use rules::{Cardinality, Change, FieldKind, Nature, ValueKind, type_name};
+pub use rules::{Cardinality, Change, Counterpart, FieldKind, Nature, ValueKind, type_name};

@@ -33,7 +33,7 @@ pub(crate) struct Declaration {
     pub(crate) name: Name,
     /// Ordered by their numbers, which are unique.
     pub(crate) members: Vec<Member>,
-    /// Members that the source declares, but that `#[cfg]` has removed from this build.
+    /// Members that the source declares, but that `#[cfg]` or `#[not_sent]` has removed from this build.
     pub(crate) gated: Vec<Name>,
 }
 
@@ -63,6 +63,11 @@ pub(crate) enum Form {
 }
 
 impl Form {
+    /// Returns whether a member with this numbering has a name that a Rust programmer has given it.
+    pub(super) fn compares_name(self, numbering: Numbering) -> bool {
+        !matches!(self, Self::Imported | Self::Time) && numbering != Numbering::Wrapped
+    }
+
     pub(super) const ALL: [Self; 6] = [
         Self::Unknown,
         Self::Struct,
@@ -78,7 +83,7 @@ impl Form {
 pub(crate) struct Member {
     pub(crate) number: i32,
     pub(crate) numbering: Numbering,
-    /// A peer sends only the names of [`Numbering::Order`].
+    /// A peer sends only the names that [are compared](Form::compares_name).
     pub(crate) name: Name,
     /// `None` for the variants of an enum without data.
     pub(crate) kind: Option<FieldKind>,

@@ -1,4 +1,4 @@
-//! The rules for two declarations of the same field number. Servers and `blixard-rpc-schema` both use them.
+//! The rules for two declarations of a field or a variant. Servers and `blixard-rpc-schema` both use them.
 
 use std::fmt;
 
@@ -6,6 +6,40 @@ use prost_types::{
     FieldDescriptorProto,
     field_descriptor_proto::{Label, Type},
 };
+
+/// The place of a field or a variant in another version of its type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counterpart<M> {
+    /// This member has the same name and number.
+    Same(M),
+    /// This member has the name and another number, so the value arrives under another name or is lost.
+    Moved(M),
+    /// This member has the number, and none has the name.
+    Renamed(M),
+    /// No member has the name or the number.
+    Removed,
+}
+
+impl<M> Counterpart<M> {
+    /// Finds the counterpart among the `members` of the other version. `key` returns the name and the number of a member.
+    pub fn of<N: PartialEq>(
+        member: M,
+        members: impl IntoIterator<Item = M>,
+        key: impl Fn(&M) -> (N, i32),
+    ) -> Self {
+        let ((name, number), mut found) = (key(&member), Self::Removed);
+        for other in members {
+            let key = key(&other);
+            match (key.0 == name, key.1 == number, &found) {
+                (true, true, _) => return Self::Same(other),
+                (true, false, _) => found = Self::Moved(other),
+                (false, true, Self::Removed) => found = Self::Renamed(other),
+                _ => {}
+            }
+        }
+        found
+    }
+}
 
 /// The type of a field, as far as it affects the bytes and their meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +85,7 @@ pub enum Nature {
     Protobuf,
     /// Zero is not sent, and a number that is too large is an error.
     Checked,
-    /// Each value is sent, and a missing value becomes a default.
+    /// Each value is sent, and a missing value is empty.
     Defaulted,
     /// Each value is sent, and a missing value is an error.
     Required,
@@ -59,6 +93,10 @@ pub enum Nature {
     Json,
     /// The content of a `Postcard<T>`.
     Postcard,
+    /// Each value is sent, and a missing value becomes the nil UUID.
+    Uuid,
+    /// An array of this many bytes, which is not sent if all of them are zero.
+    Array(u32),
 }
 
 /// A difference between the declaration of a writer and that of a reader.
@@ -80,6 +118,8 @@ pub enum Change {
     Utf8,
     /// The values have the same wire format and another meaning.
     Meaning,
+    /// The writer omits an empty value, and the reader replaces it with another.
+    Empty,
     /// One field is a list of this type, and the other a single value.
     List(Type),
     /// The writer has a list, and the reader a set.
@@ -138,14 +178,19 @@ impl FieldKind {
             // The reader takes `None` for its default.
             _ => reader.value.nature != Nature::Required,
         };
-        let key = match (self.cardinality, reader.cardinality) {
-            (Cardinality::Map(written), Cardinality::Map(read)) => written.misread(read, is_chosen),
+        let omitted = |written: ValueKind, read| written.misread_empty(read).filter(|_| !is_chosen);
+        let part = match (self.cardinality, reader.cardinality) {
+            (Cardinality::Map(written), Cardinality::Map(read)) => written
+                .misread(read, is_chosen)
+                .or_else(|| omitted(written, read))
+                .or_else(|| omitted(self.value, reader.value)),
+            (Cardinality::One, Cardinality::One) => omitted(self.value, reader.value),
             _ => None,
         };
         let cardinality = self.cardinality_change(reader);
         self.value
             .misread(reader.value, is_chosen)
-            .or(key)
+            .or(part)
             .or_else(|| {
                 cardinality.filter(|it| match it {
                     Change::Presence => !is_chosen && presence(),
@@ -187,7 +232,10 @@ impl ValueKind {
     fn misread(self, reader: Self, is_chosen: bool) -> Option<Change> {
         let content = |it: Self| [Nature::Json, Nature::Postcard].map(|of| it.nature == of);
         match self.change(reader) {
-            Some(change @ (Change::Width | Change::Sign)) => {
+            Some(Change::EnumAsNumber | Change::EnumRange) if !is_chosen => Some(Change::Meaning),
+            Some(Change::EnumAsNumber) => None,
+            Some(Change::Bool) if is_chosen && self.proto == Type::Bool => None,
+            Some(change @ (Change::Width | Change::Sign | Change::EnumRange)) => {
                 let ((bits, is_signed), (read_bits, reads_signed)) =
                     (range(self.proto), range(reader.proto));
                 let fits = bits < read_bits && (reads_signed || !is_signed);
@@ -198,12 +246,31 @@ impl ValueKind {
                 let change = if is_ambiguous { Change::Sign } else { change };
                 (!fits && !is_noticed).then_some(change)
             }
-            Some(Change::EnumAsNumber) => (!is_chosen).then_some(Change::Meaning),
+            // The text of an identifier is not its bytes.
+            Some(Change::Utf8)
+                if !is_chosen && matches!(self.nature, Nature::Uuid | Nature::Required) =>
+            {
+                Some(Change::Meaning)
+            }
             None | Some(Change::Utf8) => {
                 (!is_chosen && content(self) != content(reader)).then_some(Change::Meaning)
             }
             change => change,
         }
+    }
+
+    /// Compares the value that the writer omits with the one that the reader assumes.
+    fn misread_empty(self, reader: Self) -> Option<Change> {
+        let differs = match (self.nature, reader.nature) {
+            (_, Nature::Required) => false,
+            (Nature::Array(_), _) | (_, Nature::Array(_) | Nature::Uuid) => {
+                self.nature != reader.nature
+            }
+            _ => false,
+        };
+        // An entry of a map also omits an empty value that a field would contain.
+        let can_be_empty = self.omits_zero() || self.nature == Nature::Defaulted;
+        (differs && can_be_empty).then_some(Change::Empty)
     }
 
     /// Returns whether the value is a message or an enum.
@@ -212,18 +279,24 @@ impl ValueKind {
     }
 
     fn omits_zero(self) -> bool {
-        self.proto != Type::Message && matches!(self.nature, Nature::Protobuf | Nature::Checked)
+        self.proto != Type::Message
+            && matches!(
+                self.nature,
+                Nature::Protobuf | Nature::Checked | Nature::Array(_)
+            )
     }
 }
 
 impl Nature {
-    pub(super) const ALL: [Self; 6] = [
+    /// All natures except `Array`.
+    pub(super) const PLAIN: [Self; 7] = [
         Self::Protobuf,
         Self::Checked,
         Self::Defaulted,
         Self::Required,
         Self::Json,
         Self::Postcard,
+        Self::Uuid,
     ];
 }
 
@@ -242,6 +315,7 @@ impl fmt::Display for Change {
             Self::EnumRange => "the wire format is the same, but values of an enum are signed 32-bit numbers",
             Self::Utf8 => "the wire format is the same, but peers that expect a string reject data that is not UTF-8, and JSON contains bytes as base64",
             Self::Meaning => "the wire format is the same, but the values have another meaning",
+            Self::Empty => "an empty value or an array of zeros is not sent, and the other type has another default",
             Self::List(Type::String | Type::Bytes | Type::Message | Type::Group) => "peers that expect a single value read only the last value of the list",
             Self::List(_) => "a list is encoded in one piece: peers that expect a single value skip the field or reject the message",
             Self::Set => "a set drops the duplicates and the order of a list",
@@ -296,7 +370,7 @@ const fn wire(of: Type) -> &'static str {
 /// Returns the number of bits of an integer, and whether it is signed.
 const fn range(of: Type) -> (u8, bool) {
     match of {
-        Type::Int32 | Type::Sint32 | Type::Sfixed32 => (32, true),
+        Type::Int32 | Type::Sint32 | Type::Sfixed32 | Type::Enum => (32, true),
         Type::Uint32 | Type::Fixed32 => (32, false),
         Type::Uint64 | Type::Fixed64 => (64, false),
         _ => (64, true),

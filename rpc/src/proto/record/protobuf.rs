@@ -24,6 +24,7 @@ pub fn take<const N: u32, M: Record<N>>(
         input,
         layout: M::LAYOUT,
         key: (0, WireType::Varint),
+        completed: 0,
         error: None,
     };
     M::assemble(old, &mut source)
@@ -43,6 +44,8 @@ struct Tagged<'a, 'de> {
     input: &'a mut Input<'de>,
     layout: &'static Layout,
     key: (u32, WireType),
+    /// Number of fields that were completed.
+    completed: usize,
     error: Option<DecodeError>,
 }
 
@@ -78,9 +81,13 @@ impl<'de> Source<'de> for Tagged<'_, 'de> {
         if slot.is_none() && self.error.is_none() {
             match V::finish(None, self.input) {
                 Ok(value) => *slot = Some(value),
-                Err(error) => self.error = Some(error),
+                Err(error) => {
+                    self.error =
+                        Some(error.within(self.layout.name, self.layout.name_at(self.completed)));
+                }
             }
         }
+        self.completed += 1;
     }
 
     #[inline]

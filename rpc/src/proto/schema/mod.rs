@@ -28,7 +28,7 @@ pub use descriptor::{MethodInfo, ServiceInfo};
 pub use encoded::EncodedFiles;
 pub(crate) use encoded::Originals;
 pub use error::SchemaError;
-pub(crate) use outlines::outlines;
+pub(crate) use outlines::{outline_of_error, outlines};
 pub use print::print;
 pub(crate) use set::partition;
 pub use set::{file, file_set, text, texts};

@@ -2,7 +2,7 @@
 
 use std::{any::TypeId, collections::HashMap, sync::Arc};
 
-use prost_types::{DescriptorProto, field_descriptor_proto::Type};
+use prost_types::{DescriptorProto, FileDescriptorProto, field_descriptor_proto::Type};
 
 use super::{
     descriptor::{MethodInfo, ServiceInfo},
@@ -23,12 +23,21 @@ pub(crate) fn outlines(service: &ServiceInfo) -> Vec<Outlined> {
     let set = service.file_descriptor_set;
     let set = set.and_then(|it| DescriptorSet::read(service.name, it).ok().map(Arc::new));
     let standard = wellknown::files();
-    let mut messages = HashMap::new();
-    for file in standard.iter().chain(set.iter().flat_map(|it| it.files())) {
-        index(file.package(), &file.message_type, &mut messages);
-    }
+    let messages = messages(standard.iter().chain(set.iter().flat_map(|it| it.files())));
     let outline = |method| outline(method, set.clone(), &messages);
     service.methods.iter().map(outline).collect()
+}
+
+/// Returns the outline of a method whose response is the detail of an error, and whose request is unknown.
+/// It has the names of all variants, and the data of only this one.
+pub(crate) fn outline_of_error(detail: Describe, variant: &str) -> Outline {
+    let (mut schema, standard) = (Schema::for_outline(), wellknown::files());
+    detail(&mut schema);
+    let messages = messages(standard.iter());
+    let mut builder = Builder::new(&schema, &messages);
+    builder.outline.request = builder.refer(Source::Proto(""));
+    builder.outline.response = builder.refer(Source::OneVariant(schema.last(), variant));
+    builder.finish()
 }
 
 fn outline(
@@ -36,7 +45,7 @@ fn outline(
     set: Option<Arc<DescriptorSet>>,
     messages: &Messages<'_>,
 ) -> Outlined {
-    let mut schema = Schema::default();
+    let mut schema = Schema::for_outline();
     schema.set_descriptor_set(set);
     let describe = |schema: &mut Schema, describe: Describe| (describe(schema), schema.last());
     let request = describe(&mut schema, method.request).1;
@@ -52,13 +61,7 @@ fn outline(
             errors.push((name, index));
         }
     }
-    let mut builder = Builder {
-        schema: &schema,
-        messages,
-        outline: Outline::default(),
-        sources: Vec::new(),
-        indexes: HashMap::new(),
-    };
+    let mut builder = Builder::new(&schema, messages);
     let argument = method.argument.filter(|_| !method.client_streaming);
     builder.outline.request = builder.refer(Source::Whole(request, argument.map(|it| it.0)));
     builder.outline.response = builder.refer(Source::Whole(response, None));
@@ -66,19 +69,19 @@ fn outline(
         let error = (Name::of(name), builder.refer(Source::Rust(*index)));
         builder.outline.errors.push(error);
     }
-    // Each declaration may add further sources. This needs no recursion, whatever the depth of the types.
-    while let Some(&source) = builder.sources.get(builder.outline.types.len()) {
-        let mut declaration = builder.declaration(source);
-        declaration.members.sort_by_key(|it| it.number);
-        builder.outline.types.push(declaration);
-    }
     let errors = errors.into_iter();
     let errors = errors.filter_map(|(name, index)| Some((name, schema.rust_type(index)?)));
-    (builder.outline, errors.collect())
+    (builder.finish(), errors.collect())
 }
 
 /// Messages of `.proto` files by their full names.
 type Messages<'a> = HashMap<String, &'a DescriptorProto>;
+
+fn messages<'a>(files: impl Iterator<Item = &'a FileDescriptorProto>) -> Messages<'a> {
+    let mut messages = HashMap::new();
+    files.for_each(|file| index(file.package(), &file.message_type, &mut messages));
+    messages
+}
 
 fn index<'a>(scope: &str, declared: &'a [DescriptorProto], out: &mut Messages<'a>) {
     for message in declared {
@@ -95,6 +98,8 @@ enum Source<'a> {
     Rust(usize),
     /// A request or a response, with the name of the only argument.
     Whole(usize, Option<&'static str>),
+    /// An enum, without the data of all variants except the one with this name.
+    OneVariant(usize, &'a str),
     /// The fields of the variant at this position.
     Variant(usize, usize),
     /// The message or the enum of a `.proto` file with this full name.
@@ -111,6 +116,27 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
+    fn new(schema: &'a Schema, messages: &'a Messages<'a>) -> Self {
+        Self {
+            schema,
+            messages,
+            outline: Outline::default(),
+            sources: Vec::new(),
+            indexes: HashMap::new(),
+        }
+    }
+
+    /// Declares all types that were referred to.
+    fn finish(mut self) -> Outline {
+        // Each declaration may add further sources. This needs no recursion, whatever the depth of the types.
+        while let Some(&source) = self.sources.get(self.outline.types.len()) {
+            let mut declaration = self.declaration(source);
+            declaration.members.sort_by_key(|it| it.number);
+            self.outline.types.push(declaration);
+        }
+        self.outline
+    }
+
     /// Returns the index that the declaration of `source` has or will have.
     fn refer(&mut self, source: Source<'a>) -> usize {
         let source = match source {
@@ -142,7 +168,8 @@ impl<'a> Builder<'a> {
             Source::Proto(name) => self.imported(name),
             // A handwritten `Message` may describe no type.
             Source::Rust(index) if index >= types.len() => Declaration::default(),
-            Source::Rust(index) => self.of_rust(index, &types[index]),
+            Source::Rust(index) => self.of_rust(index, None),
+            Source::OneVariant(index, name) => self.of_rust(index, Some(name)),
             Source::Whole(index, argument) => Declaration {
                 form: Form::Struct,
                 members: vec![Member {
@@ -169,7 +196,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn of_rust(&mut self, index: usize, entry: &'a TypeEntry) -> Declaration {
+    fn of_rust(&mut self, index: usize, only_variant: Option<&str>) -> Declaration {
+        let entry = &self.schema.types()[index];
         let (form, members) = match &entry.body {
             Body::Pending | Body::Single(_) => return Declaration::default(),
             Body::External { import: None } => return Declaration::default(),
@@ -177,6 +205,10 @@ impl<'a> Builder<'a> {
             Body::Message(fields) => (Form::Struct, self.fields(entry, 0, fields)),
             Body::Oneof { variants, .. } => {
                 let members = variants.iter().enumerate().map(|(position, variant)| {
+                    let (tag, name) = (variant.info.tag as i32, variant.info.name);
+                    if only_variant.is_some_and(|it| it != name) {
+                        return self.member((entry, 0), tag, name, None);
+                    }
                     let value = match variant.payload {
                         Payload::Value(value) => self.value(value),
                         Payload::Fields(_) => ValueKind {
@@ -186,7 +218,7 @@ impl<'a> Builder<'a> {
                     };
                     let cardinality = Cardinality::Variant;
                     let kind = Some(FieldKind { cardinality, value });
-                    self.member((entry, 0), variant.info.tag as i32, variant.info.name, kind)
+                    self.member((entry, 0), tag, name, kind)
                 });
                 (Form::Choice, members.collect())
             }
@@ -195,8 +227,6 @@ impl<'a> Builder<'a> {
                     let name = variant_name(&entry.name, it.name);
                     self.member((entry, 0), it.number, &name, None)
                 });
-                // No rule concerns the variants whose numbers were chosen.
-                let members = members.filter(|it| it.numbering == Numbering::Order);
                 (Form::Numbers, members.collect())
             }
         };
@@ -215,7 +245,7 @@ impl<'a> Builder<'a> {
             Note::Gated(of, name) if of == tag && form == Form::Numbers => {
                 Some(Name::of(&camel(name)))
             }
-            Note::Gated(of, name) if of == tag => Some(Name::of(name)),
+            Note::Gated(of, name) if of == tag => Some(Name::of(plain(name))),
             _ => None,
         });
         Declaration {
@@ -251,7 +281,7 @@ impl<'a> Builder<'a> {
         Member {
             number,
             numbering,
-            name: self.outline.name(name),
+            name: self.outline.name(plain(name)),
             kind,
         }
     }
@@ -314,6 +344,11 @@ impl<'a> Builder<'a> {
             gated: Vec::new(),
         }
     }
+}
+
+/// Returns the name of a field without the underscores that mark it as unused.
+fn plain(name: &str) -> &str {
+    name.trim_start_matches('_')
 }
 
 /// Returns `DarkBlue` for the value `COLOR_DARK_BLUE` of the enum `Color`, so that the name survives a renaming of the enum.

@@ -28,6 +28,8 @@ pub struct Schema {
     /// Descriptor set in which types of prost are looked up, and the error for the first type that was not found.
     descriptors: Option<Arc<DescriptorSet>>,
     missing: Option<SchemaError>,
+    /// Whether lists that protobuf declares alike, such as a `Vec` and a set, get different messages.
+    separates_lists: bool,
     /// Whether the request of a method without side effects was described.
     pub(crate) has_no_side_effects: bool,
     /// Package and description of each error detail that the response of a method has named.
@@ -40,7 +42,7 @@ pub struct Schema {
 pub enum Note {
     /// The source states this number.
     Chosen(u32, i32),
-    /// `#[cfg]` has removed the member with this name.
+    /// `#[cfg]` or `#[not_sent]` has removed the member with this name.
     Gated(u32, &'static str),
 }
 
@@ -409,6 +411,14 @@ impl Schema {
         }
     }
 
+    /// Creates a schema that keeps all differences that matter to a comparison.
+    pub(super) fn for_outline() -> Self {
+        Self {
+            separates_lists: true,
+            ..Self::default()
+        }
+    }
+
     /// Sets the descriptor set in which types of prost are looked up from now on.
     pub(super) fn set_descriptor_set(&mut self, descriptors: Option<Arc<DescriptorSet>>) {
         self.descriptors = descriptors;
@@ -543,9 +553,10 @@ impl Schema {
             FieldType::Repeated(element),
         );
         // All kinds of lists with the same elements share the message.
+        let is_alike =
+            |it: FieldType| it == of || !self.separates_lists && it.canonical() == of.canonical();
         let is_same = |it: &TypeEntry| {
-            it.is_list()
-                && matches!(&it.body, Body::Message(fields) if fields[0].of.canonical() == of.canonical())
+            it.is_list() && matches!(&it.body, Body::Message(fields) if is_alike(fields[0].of))
         };
         self.last = self.types.iter().position(is_same).unwrap_or_else(|| {
             let info = FieldInfo::new("values", "", 1, field_type);

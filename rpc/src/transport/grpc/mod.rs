@@ -38,6 +38,7 @@
 //! | [`Priority`](crate::Priority) | `blixard-priority: bulk`, `normal`, `high` or `critical`, sent if it differs from the priority of the method. Any client may send it. |
 //! | [`Status`](crate::Status) | `grpc-status`, `grpc-message`, and `google.rpc.Status` in `grpc-status-details-bin` |
 //! | [`Status::was_accepted`](crate::Status::was_accepted) is `false` | `blixard-not-accepted: 1` beside the status, a refused stream, a GOAWAY that excludes the stream, or no connection |
+//! | [comparison of schemas](crate::guide::upgrading) | `blixard-schema` in a request; `blixard-schema-wanted` and `blixard-error-type-bin` beside a status. Other clients and servers ignore them, and proxies must pass them on. |
 //! | start of a response stream | the response headers. Many servers send no headers before their first message, so the stream starts earlier if the client has no request to send at the moment. |
 //! | dropped call | `RST_STREAM` with `CANCEL`. If the client sends it, the server drops the handler. |
 //! | one-way call | a call with the response `google.protobuf.Empty`, which the caller does not wait for |

@@ -32,11 +32,14 @@ pub(crate) const NOT_ACCEPTED: HeaderName = HeaderName::from_static("blixard-not
 /// The claim of a client about the types of its call, in base64.
 pub(crate) const SCHEMA: HeaderName = HeaderName::from_static("blixard-schema");
 
+/// The label of a typed error, in base64.
+pub(crate) const ERROR_TYPE: HeaderName = HeaderName::from_static("blixard-error-type-bin");
+
 /// Content type of all gRPC messages that this crate sends.
 pub(crate) const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Headers that are not metadata, in addition to the names that [`Metadata`] reserves.
-static OWN: [HeaderName; 9] = [
+static OWN: [HeaderName; 10] = [
     GRPC_STATUS,
     GRPC_TIMEOUT,
     GRPC_ENCODING,
@@ -46,6 +49,7 @@ static OWN: [HeaderName; 9] = [
     PRIORITY,
     NOT_ACCEPTED,
     SCHEMA,
+    ERROR_TYPE,
 ];
 
 /// Common headers among those that [`Metadata`] reserves.

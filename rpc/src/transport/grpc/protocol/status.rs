@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message as _;
 
 use super::{
-    headers::{self, BASE64, GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, NOT_ACCEPTED},
+    headers::{self, BASE64, ERROR_TYPE, GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, NOT_ACCEPTED},
     timeout::CallDeadline,
 };
 use crate::size_limits::METADATA_ADVICE;
@@ -125,6 +125,9 @@ fn write_details(status: &Status, details: &[u8], limit_bytes: usize, block: &mu
     if let Ok(value) = HeaderValue::from_maybe_shared(Bytes::from(encoded)) {
         block.insert(GRPC_DETAILS, value);
     }
+    if let Some(Ok(value)) = status.label().map(|it| BASE64.encode(it).try_into()) {
+        block.insert(ERROR_TYPE, value);
+    }
 }
 
 /// Reads the status in a header block. Returns `None` if the block contains no status.
@@ -153,6 +156,9 @@ pub(crate) fn read(block: &HeaderMap) -> Option<Result<Metadata>> {
     let mut status = Status::new(code, message).with_metadata(metadata);
     if let Some(Ok(raw)) = block.get(GRPC_DETAILS).map(|value| BASE64.decode(value)) {
         status = with_details(status, raw.into());
+    }
+    if let Some(Ok(label)) = block.get(ERROR_TYPE).map(|value| BASE64.decode(value)) {
+        status = status.with_label(&label);
     }
     if block.contains_key(NOT_ACCEPTED) {
         status = status.with_not_accepted();

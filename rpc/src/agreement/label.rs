@@ -1,0 +1,89 @@
+//! Labels, which tell the receiver of a typed error which enum has written it.
+//!
+//! The comparison of a method cannot cover all errors. A layer can fail with any error enum, and so
+//! can a method that returns a plain `Status`. The receiver can convert that status into any enum
+//! too, and many enums are called `Error`.
+//!
+//! ```text
+//! | hashes of the type URL, the origin, the variant and its text: 4 each | hash of the outline: 8 | outline: the rest |
+//! ```
+
+use std::{any::TypeId, sync::OnceLock};
+
+use crate::{
+    proto::{
+        Describe,
+        outline::{Name, Outline, conflict, identify},
+        outline_of_error,
+    },
+    registry::Registry,
+    status::Status,
+};
+
+/// A variant of an error enum of this program.
+pub(crate) struct ErrorVariant {
+    pub(crate) detail: TypeId,
+    pub(crate) describe: Describe,
+    pub(crate) type_url: &'static str,
+    /// The package of the enum, or its Rust path if it has no package.
+    pub(crate) origin: &'static str,
+    pub(crate) name: &'static str,
+    /// The format string of the message. It is empty if `Display` is handwritten.
+    pub(crate) text: &'static str,
+}
+
+impl ErrorVariant {
+    pub(crate) fn label(&self) -> &'static [u8] {
+        &self.outlined().1
+    }
+
+    /// Returns whether a detail with this label means this variant. `is_declared` says whether the
+    /// method that has failed declares this enum.
+    pub(crate) fn reads(&self, label: &[u8], is_declared: bool) -> bool {
+        let (outline, own) = self.outlined();
+        // The label may belong to another detail of the status.
+        if label.len() < HEAD_BYTES || label[..4] != own[..4] {
+            return true;
+        }
+        // Another version may move the enum, rename the variant or reword its text. Unrelated enums
+        // may share any one of these by chance.
+        let equal = [4..8, 8..12, 12..16].map(|at| label[at.clone()] == own[at]);
+        if equal
+            .into_iter()
+            .chain([is_declared])
+            .filter(|it| *it)
+            .count()
+            < 2
+        {
+            return false;
+        }
+        match &label[HEAD_BYTES..] {
+            _ if label[16..HEAD_BYTES] == own[16..HEAD_BYTES] => true,
+            // The server has compared the declared errors before it ran the handler.
+            [] => is_declared,
+            sent => Outline::decode(sent).is_some_and(|it| conflict(outline, &it.0).is_none()),
+        }
+    }
+
+    fn outlined(&self) -> &'static Outlined {
+        static ALL: Registry<(TypeId, &str), OnceLock<Outlined>> = Registry::new();
+        ALL.of((self.detail, self.name)).get_or_init(|| {
+            let outline = outline_of_error(self.describe, self.name);
+            let encoded = outline.encode();
+            let structure = &encoded.bytes[..encoded.structure_bytes];
+            let names = [self.type_url, self.origin, self.name, self.text];
+            let mut label = names.map(|it| Name::of(it).0).concat();
+            label.extend(identify(structure));
+            if HEAD_BYTES + structure.len() <= Status::MAX_LABEL_BYTES {
+                label.extend(structure);
+            }
+            (outline, label)
+        })
+    }
+}
+
+/// The outline and the label of a variant.
+type Outlined = (Outline, Vec<u8>);
+
+/// Size of a label without its outline.
+const HEAD_BYTES: usize = 24;
