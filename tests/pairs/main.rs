@@ -18,14 +18,15 @@ mod generated {
         time::{Duration, SystemTime},
     };
 
-    use blixard_rpc::{Json, Result, RpcError, Status, iroh_service, message};
+    use blixard_rpc::{Json, Result, RpcError, Status, Streaming, iroh_service, message};
     use uuid::Uuid;
 
     use crate::{
         Expected, Log, Pair, Side,
         meaning::Meaning,
-        received,
+        only, received,
         sample::{Random, Sample},
+        stream,
     };
 
     include!(concat!(env!("OUT_DIR"), "/pairs.rs"));
@@ -37,7 +38,10 @@ use std::{
 };
 
 use blixard_harness::seed::Seed;
-use blixard_rpc::{Channel, Code, Memory, Router, Status, connect, dispatch::BoxFuture, serve};
+use blixard_rpc::{
+    Channel, Code, Memory, Router, Status, Streaming, call::CallError, connect,
+    dispatch::BoxFuture, serve,
+};
 use generated::PAIRS;
 use meaning::Meaning;
 use sample::{Random, Sample};
@@ -98,7 +102,7 @@ async fn without_the_comparison_values_are_misread() {
     // The first seeds have a single edit each, among them the usual causes of wrong values.
     if PAIRS[0].seed == 0 {
         for edit in [
-            "Gate",
+            "GateAlike",
             "Alternative",
             "GainData",
             "PointResult",
@@ -171,6 +175,20 @@ impl Log {
 
 fn received<T: Sample, E: Sample>(answer: Result<T, E>) -> Result<Meaning, Meaning> {
     answer.as_ref().map(T::meaning).map_err(E::meaning)
+}
+
+fn stream<T: Send + 'static, E: CallError>(item: Result<T, E>) -> Streaming<T, E> {
+    Streaming::new(futures_util::stream::iter([item]))
+}
+
+async fn only<T: Send + 'static, E: CallError>(
+    items: Result<Streaming<T, E>, Status>,
+) -> Result<T, E> {
+    Ok(items?
+        .collect()
+        .await?
+        .pop()
+        .expect("each stream has one item"))
 }
 
 /// The result of the calls of a pair, in both directions.

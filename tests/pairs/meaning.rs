@@ -45,8 +45,6 @@ impl Meaning {
                         .zip(got)
                         .all(|(sent, got)| sent.arrives_as(got, known))
             }
-            // The nil UUID is the empty text of its type.
-            (Self::Text(_), Self::Text(_)) if self.is_empty() => got.is_empty(),
             _ => self == got,
         }
     }
@@ -59,7 +57,9 @@ impl Meaning {
             | Self::Time(_, 0)
             | Self::None
             | Self::Unknown => true,
-            Self::Text(text) => text.is_empty() || text == uuid::Uuid::nil().to_string().as_bytes(),
+            Self::Text(text) => {
+                text.iter().all(|it| *it == 0) || text == uuid::Uuid::nil().to_string().as_bytes()
+            }
             Self::List(items) => items.is_empty(),
             Self::Record(fields) => fields.iter().all(|it| it.1.is_empty()),
             Self::Variant(_, is_default, _) => *is_default,

@@ -70,6 +70,8 @@ samples! {
     for f64: |random| random.pick(&[0.0, -0.0, 0.1, Self::MIN_POSITIVE, Self::NAN]), |it| Meaning::Float(it.to_bits());
     for String: |random| random.pick(&["", "7", "\"quoted\"", "\u{8}\u{1}", "ä", "10.0.0.1"]).into(), |it| Meaning::Text(it.clone().into());
     for Vec<u8>: |random| random.pick(&[&b""[..], b"\x08\x01", b"\xff"]).into(), |it| Meaning::Text(it.clone());
+    for [u8; 2]: |random| random.pick(&[[0; 2], *b"ab"]), |it| it.to_vec().meaning();
+    for [u8; 3]: |random| random.pick(&[[0; 3], *b"abc"]), |it| it.to_vec().meaning();
     for PathBuf: |random| String::draw(random).into(), |it| it.display().to_string().meaning();
     for Json<String>: |random| Self(String::draw(random)), |it| it.0.meaning();
     for Uuid: |random| Self::from_u128(random.below(3).into()), |it| it.to_string().meaning();

@@ -17,6 +17,8 @@ pub(crate) enum Edit {
     RenameType,
     /// Puts a member behind `#[cfg]`.
     Gate,
+    /// The same, before a member of the same type.
+    GateAlike,
     /// Gives each build another member in the same place.
     Alternative,
     Widen,
@@ -37,10 +39,16 @@ pub(crate) enum Edit {
     GainData,
     /// Replaces the arguments with one struct.
     Bundle,
+    /// Replaces a type with another that protobuf also sends as bytes.
+    RetypeBytes,
+    /// Returns the error as a plain status.
+    UndeclareError,
+    /// Returns another enum with the same name.
+    ReplaceError,
 }
 
 impl Edit {
-    pub(crate) const ALL: [Self; 20] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::Append,
         Self::Insert,
         Self::Remove,
@@ -49,6 +57,7 @@ impl Edit {
         Self::RenameMember,
         Self::RenameType,
         Self::Gate,
+        Self::GateAlike,
         Self::Alternative,
         Self::Widen,
         Self::Narrow,
@@ -61,6 +70,9 @@ impl Edit {
         Self::Reshape,
         Self::GainData,
         Self::Bundle,
+        Self::RetypeBytes,
+        Self::UndeclareError,
+        Self::ReplaceError,
     ];
 
     /// Edits a random place of `new`. Returns `false` and changes nothing if the edit does not suit that place.
@@ -128,8 +140,12 @@ impl Edit {
                 require(matches!(kind, Kind::Struct | Kind::Enum))?;
                 declaration.name = random.fresh();
             }
-            Self::Gate | Self::Alternative => {
+            Self::Gate | Self::GateAlike | Self::Alternative => {
                 require(may_go && kind != Kind::Arguments && !declaration.members[at].is_gated)?;
+                if matches!(self, Self::GateAlike) {
+                    let next = declaration.members.get(at + 1)?;
+                    require(!declaration.is_tagged && next.data == declaration.members[at].data)?;
+                }
                 declaration.members[at].is_gated = true;
                 let gated = declaration.members[at].clone();
                 if matches!(self, Self::Alternative) {
@@ -187,6 +203,15 @@ impl Edit {
                 new.declarations[0].members = vec![random.member(1, Some(bundle))];
                 new.declarations[0].is_tagged = false;
             }
+            Self::UndeclareError | Self::ReplaceError => {
+                require(new.error.is_some() && new.declares_error)?;
+                new.declares_error = false;
+                if matches!(self, Self::ReplaceError) {
+                    new.declares_error = random.below(2) == 0;
+                    new.is_retyped |= new.declares_error;
+                    new.error = Some(random.declaration(new, Kind::Error, 1));
+                }
+            }
             Self::PointResult => {
                 require(new.is_message(&new.result))?;
                 new.result = Self::Point.retype(new.result.clone(), new, random)?;
@@ -221,7 +246,7 @@ impl Edit {
         };
         new.is_retyped |= matches!(
             self,
-            Self::Retype | Self::Contain | Self::Nest | Self::Unwrap
+            Self::Retype | Self::RetypeBytes | Self::Contain | Self::Nest | Self::Unwrap
         );
         Some(match (self, before) {
             (Self::Widen | Self::Narrow, Type::Scalar(name)) => {
@@ -240,11 +265,20 @@ impl Edit {
             (Self::Widen | Self::Narrow, Type::Map(key, value)) if random.below(2) == 0 => {
                 Type::Map(Box::new(self.retype(*key, new, random)?), value)
             }
-            (Self::Widen | Self::Narrow | Self::Retype, Type::Map(key, value)) => {
-                Type::Map(key, Box::new(self.retype(*value, new, random)?))
-            }
-            (Self::Widen | Self::Narrow | Self::Retype, Type::Within(outer, inner)) => {
-                Type::within(outer, self.retype(*inner, new, random)?)
+            (
+                Self::Widen | Self::Narrow | Self::Retype | Self::RetypeBytes,
+                Type::Map(key, value),
+            ) => Type::Map(key, Box::new(self.retype(*value, new, random)?)),
+            (
+                Self::Widen | Self::Narrow | Self::Retype | Self::RetypeBytes,
+                Type::Within(outer, inner),
+            ) => Type::within(outer, self.retype(*inner, new, random)?),
+            (Self::RetypeBytes, Type::Scalar(name)) => {
+                let family = [
+                    "String", "Vec<u8>", "[u8; 2]", "[u8; 3]", "PathBuf", "Uuid", "IpAddr",
+                ];
+                require(family.contains(&name))?;
+                Type::Scalar(random.pick(&family))
             }
             (Self::Retype, Type::Scalar(_)) => random.value(new, 1),
             (Self::Retype, _) => random.value(new, 0),

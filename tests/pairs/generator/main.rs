@@ -14,6 +14,7 @@ mod seed;
 use std::{env, fs, io, path::Path};
 
 use edit::Edit;
+use model::{Streams, Type};
 use random::Random;
 
 fn main() -> io::Result<()> {
@@ -49,8 +50,16 @@ fn main() -> io::Result<()> {
             }
         }
         let expected = oracle::expected(&old, &new);
-        modules += &print::module(&format!("old_{seed}"), seed, &old);
-        modules += &print::module(&format!("new_{seed}"), seed, &new);
+        let both = [&old, &new];
+        let streams = Streams {
+            request: both
+                .iter()
+                .all(|it| it.only_argument().is_some_and(Type::is_item))
+                && random.below(2) == 0,
+            response: both.iter().all(|it| it.result.is_item()) && random.below(3) == 0,
+        };
+        modules += &print::module(&format!("old_{seed}"), seed, &old, streams);
+        modules += &print::module(&format!("new_{seed}"), seed, &new, streams);
         list += &format!(
             "Pair {{ seed: {seed}, edits: \"{edits:?}\", expected: Expected::{expected}, sides: [old_{seed}::SIDE, new_{seed}::SIDE] }},\n"
         );

@@ -7,11 +7,38 @@ pub(crate) struct Service {
     pub(crate) declarations: Vec<Declaration>,
     pub(crate) result: Type,
     pub(crate) error: Option<usize>,
+    /// Otherwise the method returns a plain status, which the caller converts.
+    pub(crate) declares_error: bool,
     /// Whether an edit has changed a type in a way that a peer may refuse.
     pub(crate) is_retyped: bool,
 }
 
+/// The parts of a call that are streams of one item, in both versions.
+#[derive(Clone, Copy)]
+pub(crate) struct Streams {
+    pub(crate) request: bool,
+    pub(crate) response: bool,
+}
+
 impl Service {
+    /// Returns the declarations without an error that another has replaced.
+    pub(crate) fn used(&self) -> impl Iterator<Item = &Declaration> {
+        let all = self.declarations.iter().enumerate();
+        all.filter_map(|(at, it)| (it.kind != Kind::Error || self.error == Some(at)).then_some(it))
+    }
+
+    /// Returns the type of the argument of a method that has only one, without a tag.
+    pub(crate) fn only_argument(&self) -> Option<&Type> {
+        match &self.declarations[0] {
+            Declaration {
+                is_tagged: false,
+                members,
+                ..
+            } if members.len() == 1 => members[0].data.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns whether the type is a message of its own as an argument or a result, and not a field of one.
     pub(crate) fn is_message(&self, of: &Type) -> bool {
         matches!(of, Type::Declared(index) if match self.declarations[*index].kind {
@@ -23,8 +50,7 @@ impl Service {
 
     /// Returns whether the only argument is the whole request.
     pub(crate) fn takes_message(&self) -> bool {
-        let arguments = &self.declarations[0];
-        matches!(&arguments.members[..], [only] if !arguments.is_tagged && only.data.as_ref().is_some_and(|it| self.is_message(it)))
+        self.only_argument().is_some_and(|it| self.is_message(it))
     }
 
     pub(crate) fn declare(&mut self, declaration: Declaration) -> Type {
@@ -102,6 +128,15 @@ pub(crate) enum Type {
 impl Type {
     pub(crate) fn within(outer: &'static str, inner: Self) -> Self {
         Self::Within(outer, Box::new(inner))
+    }
+
+    /// Returns whether a stream can have items of this type.
+    pub(crate) fn is_item(&self) -> bool {
+        matches!(
+            self,
+            Self::Declared(_)
+                | Self::Scalar("u32" | "u64" | "i32" | "i64" | "f64" | "String" | "Vec<u8>")
+        )
     }
 
     pub(crate) fn is_container(&self) -> bool {

@@ -1,8 +1,8 @@
 //! Prints a version of a service as a module, with the code that draws values and describes their meaning.
 
-use crate::model::{Declaration, Kind, Member, Service, Type};
+use crate::model::{Declaration, Kind, Member, Service, Streams, Type};
 
-pub(crate) fn module(name: &str, seed: u64, service: &Service) -> String {
+pub(crate) fn module(name: &str, seed: u64, service: &Service, streams: Streams) -> String {
     // A whole request or result cannot be in a `Box`.
     let mut service = service.clone();
     let arguments = service.declarations[0].members.iter_mut();
@@ -17,15 +17,28 @@ pub(crate) fn module(name: &str, seed: u64, service: &Service) -> String {
     let service = &service;
     let printer = Printer(service);
     let arguments = &service.declarations[0];
-    let declared = printer.fields(arguments);
-    let names = list(arguments.compiled().map(|it| format!("f{},", it.name)));
-    let drawn = list(arguments.compiled().map(|it| {
-        format!(
-            "let f{}: {} = Sample::draw(&mut random);",
-            it.name,
-            printer.of(it)
+    let each = |print: &dyn Fn(String, String) -> String| {
+        list(
+            arguments
+                .compiled()
+                .map(|it| print(format!("f{}", it.name), printer.of(it))),
         )
-    }));
+    };
+    let (declared, plain, names, taken) = if streams.request {
+        let declared = each(&|name, of| format!("{name}: Streaming<{of}>"));
+        let names = each(&|name, _| format!("stream(Ok({name}))"));
+        let taken = each(&|name, _| format!("let {name} = only(Ok({name})).await?;"));
+        (declared.clone(), declared, names, taken)
+    } else {
+        let plain = each(&|name, of| format!("{name}: {of},"));
+        (
+            printer.fields(arguments),
+            plain,
+            each(&|name, _| name + ","),
+            String::new(),
+        )
+    };
+    let drawn = each(&|name, of| format!("let {name}: {of} = Sample::draw(&mut random);"));
     let meaning = match arguments
         .members
         .first()
@@ -34,15 +47,28 @@ pub(crate) fn module(name: &str, seed: u64, service: &Service) -> String {
         Some(_) => format!("f{}.meaning()", arguments.members[0].name),
         None => record(arguments),
     };
-    let result = printer.name(&service.result);
-    let (error, answer) = match service.error {
-        Some(_) => (", Error", "self.0.answer_or_fail"),
-        None => ("", "self.0.answer"),
+    let (own_error, mut answer) = match service.error {
+        Some(_) => (
+            "Error",
+            format!("self.0.answer_or_fail::<_, Error>({meaning}).map_err(Into::into)"),
+        ),
+        None => ("Status", format!("self.0.answer({meaning})")),
     };
-    let types = list(service.declarations.iter().map(|it| printer.item(it)));
+    let error = if service.declares_error {
+        own_error
+    } else {
+        "Status"
+    };
+    let mut result = format!("{}, {error}", printer.name(&service.result));
+    let mut call = format!("ApiClient::new(channel).call({names}).await");
+    if streams.response {
+        result = format!("Streaming<{result}>");
+        answer = format!("Ok(stream({answer}))");
+        call = format!("only({call}).await");
+    }
+    let types = list(service.used().map(|it| printer.item(it)));
     let variants = service
-        .declarations
-        .iter()
+        .used()
         .filter(|it| matches!(it.kind, Kind::Enum | Kind::Error));
     let variants = list(
         variants
@@ -54,10 +80,10 @@ pub(crate) fn module(name: &str, seed: u64, service: &Service) -> String {
     use super::*;
 {types}
     #[iroh_service(package = \"pair{seed}\")]
-    trait Api {{ async fn call(&self, {declared}) -> Result<{result}{error}>; }}
+    trait Api {{ async fn call(&self, {declared}) -> Result<{result}>; }}
     struct Handler(Log);
     impl Api for Handler {{
-        async fn call(&self, {plain}) -> Result<{result}{error}> {{ {answer}({meaning}) }}
+        async fn call(&self, {plain}) -> Result<{result}> {{ {taken} {answer} }}
     }}
     pub(super) const SIDE: Side = Side {{
         variants: &[{variants}],
@@ -65,16 +91,11 @@ pub(crate) fn module(name: &str, seed: u64, service: &Service) -> String {
         call: |channel, mut random| Box::pin(async move {{
             {drawn}
             let sent = {meaning};
-            (sent, received(ApiClient::new(channel).call({names}).await))
+            (sent, received({call}.map_err({own_error}::from)))
         }}),
     }};
 }}
-",
-        plain = list(
-            arguments
-                .compiled()
-                .map(|it| format!("f{}: {},", it.name, printer.of(it)))
-        ),
+"
     )
 }
 
@@ -139,9 +160,9 @@ impl Printer<'_> {
                 _ => String::new(),
             };
             let rpc = if is_error {
-                "#[rpc(code = \"NOT_FOUND\", message = \"failed\")]"
+                format!("#[rpc(code = \"NOT_FOUND\", message = \"{name} failed\")]")
             } else {
-                ""
+                String::new()
             };
             format!(
                 "{} {rpc} V{}{data},",

@@ -37,6 +37,7 @@ impl Random {
             declarations: vec![self.empty(Kind::Arguments)],
             result: Type::Scalar("()"),
             error: None,
+            declares_error: true,
             is_retyped: false,
         };
         for _ in 0..self.pick(&[0, 1, 1, 1, 2, 3]) {
@@ -145,7 +146,7 @@ impl Random {
 const DEPTH: usize = 2;
 
 /// Frequent types repeat, so that neighbours often have the same type.
-const SCALARS: [&str; 24] = [
+const SCALARS: [&str; 26] = [
     "u32",
     "u32",
     "u32",
@@ -164,6 +165,8 @@ const SCALARS: [&str; 24] = [
     "String",
     "String",
     "Vec<u8>",
+    "[u8; 2]",
+    "[u8; 3]",
     "PathBuf",
     "Uuid",
     "IpAddr",
