@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_harness::{folder::Folder, net::endpoint_of, seed::Seed};
+use blixard_harness::{folder::Folder, net::endpoint_of};
 use blixard_rpc::{
     Channel, Memory, Pool, Result, Router, Streaming,
     transport::{
@@ -184,12 +184,12 @@ pub(crate) async fn until(events: &mut Streaming<GetResponse>, bytes: u64) -> Pr
 
 /// Returns incompressible content of this length that depends on the seed.
 pub(crate) fn content(seed: u64, bytes: usize) -> Vec<u8> {
-    let mut random = Seed::new(seed);
-    let mut content = Vec::with_capacity(bytes + 8);
-    while content.len() < bytes {
-        content.extend_from_slice(&random.next_u64().to_le_bytes());
-    }
-    content.truncate(bytes);
+    // Unlike a loop in this file, blake3 is optimized in test builds.
+    let (mut hasher, mut content) = (blake3::Hasher::new(), vec![0; bytes]);
+    hasher
+        .update(&seed.to_le_bytes())
+        .finalize_xof()
+        .fill(&mut content);
     content
 }
 

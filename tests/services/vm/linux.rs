@@ -119,11 +119,14 @@ async fn a_linux_guest_starts_answers_moves_and_stops() {
         until_vm(vms, "linux", holds).await
     };
     said("good", &[]).await;
-    said("bad", &["ended with code 3; it said: out\\nof order"]).await;
-    said("loud", &["more than a health check reads"]).await;
-    said("missing", &["No such file"]).await;
-    said("hangs", &["nothing came within"]).await;
-    for name in ["bad", "loud", "missing", "hangs"] {
+    // Each check keeps the emulated processor busy until it is removed.
+    for (name, expected) in [
+        ("loud", &["more than a health check reads"]),
+        ("bad", &["ended with code 3; it said: out\\nof order"]),
+        ("missing", &["No such file"]),
+        ("hangs", &["nothing came within"]),
+    ] {
+        said(name, expected).await;
         let removed = vms.remove_health_check("linux".into(), name.into(), change());
         soon(removed).await.unwrap();
     }
