@@ -58,8 +58,10 @@ fn main() -> io::Result<()> {
                 && random.below(2) == 0,
             response: both.iter().all(|it| it.result.is_item()) && random.below(3) == 0,
         };
-        modules += &print::module(&format!("old_{seed}"), seed, &old, streams);
-        modules += &print::module(&format!("new_{seed}"), seed, &new, streams);
+        // The versions are in two modules, where a real edit would leave the enum at its path.
+        let has_package = old.error == new.error;
+        modules += &print::module(&format!("old_{seed}"), seed, &old, streams, has_package);
+        modules += &print::module(&format!("new_{seed}"), seed, &new, streams, has_package);
         list += &format!(
             "Pair {{ seed: {seed}, edits: \"{edits:?}\", expected: Expected::{expected}, sides: [old_{seed}::SIDE, new_{seed}::SIDE] }},\n"
         );

@@ -70,9 +70,13 @@ fn looks_nested(inner: &Service, outer: &Service) -> bool {
         return false;
     };
     let outer = &outer.declarations[index];
-    // The integer may also have been widened.
-    let is_integer = |it: &Type| matches!(it, Type::Scalar(name) if name.starts_with(['i', 'u']));
-    let is_alike = |it: &Type| *it == inner.result || is_integer(it) && is_integer(&inner.result);
+    // The type may also have changed within its family. A tag accepts further changes, such as an `Option`.
+    let family = |it: &Type| match it {
+        Type::Scalar(name) if name.starts_with(['i', 'u']) => Type::Scalar("i64"),
+        Type::Scalar("Vec<u8>" | "PathBuf" | "Uuid" | "IpAddr") => Type::Scalar("String"),
+        other => other.clone(),
+    };
+    let is_alike = |it: &Type| outer.is_tagged || family(it) == family(&inner.result);
     let is_inner = |it: &Member| it.data.as_ref().is_some_and(is_alike);
     outer.kind == Kind::Struct
         && !inner.is_message(&inner.result)

@@ -2,7 +2,13 @@
 
 use crate::model::{Declaration, Kind, Member, Service, Streams, Type};
 
-pub(crate) fn module(name: &str, seed: u64, service: &Service, streams: Streams) -> String {
+pub(crate) fn module(
+    name: &str,
+    seed: u64,
+    service: &Service,
+    streams: Streams,
+    has_package: bool,
+) -> String {
     // A whole request or result cannot be in a `Box`.
     let mut service = service.clone();
     let arguments = service.declarations[0].members.iter_mut();
@@ -15,7 +21,10 @@ pub(crate) fn module(name: &str, seed: u64, service: &Service, streams: Streams)
         }
     }
     let service = &service;
-    let printer = Printer(service);
+    let printer = Printer {
+        service,
+        has_package,
+    };
     let arguments = &service.declarations[0];
     let each = |print: &dyn Fn(String, String) -> String| {
         list(
@@ -99,7 +108,11 @@ pub(crate) fn module(name: &str, seed: u64, service: &Service, streams: Streams)
     )
 }
 
-struct Printer<'a>(&'a Service);
+struct Printer<'a> {
+    service: &'a Service,
+    /// Whether the error enum has a package.
+    has_package: bool,
+}
 
 impl Printer<'_> {
     fn item(&self, declaration: &Declaration) -> String {
@@ -195,7 +208,11 @@ impl Printer<'_> {
         }
         let (head, name, last, other) = match (is_error, is_plain) {
             (true, _) => (
-                "#[derive(RpcError)]",
+                if self.has_package {
+                    "#[derive(RpcError)] #[rpc(package = \"errors\")]"
+                } else {
+                    "#[derive(RpcError)]"
+                },
                 "Error".to_owned(),
                 "#[rpc(status)] Other(Status)",
                 "(it) => it.meaning()",
@@ -251,7 +268,7 @@ impl Printer<'_> {
     fn declaration(&self, member: &Member, kind: Kind) -> Option<&Declaration> {
         match member.data {
             Some(Type::Declared(index)) => {
-                Some(&self.0.declarations[index]).filter(|it| it.kind == kind)
+                Some(&self.service.declarations[index]).filter(|it| it.kind == kind)
             }
             _ => None,
         }
@@ -264,7 +281,7 @@ impl Printer<'_> {
     fn name(&self, of: &Type) -> String {
         match of {
             Type::Scalar(name) => (*name).to_owned(),
-            Type::Declared(index) => format!("T{}", self.0.declarations[*index].name),
+            Type::Declared(index) => format!("T{}", self.service.declarations[*index].name),
             Type::Within(outer, inner) => format!("{outer}<{}>", self.name(inner)),
             Type::Map(key, value) => format!("BTreeMap<{}, {}>", self.name(key), self.name(value)),
         }
