@@ -48,10 +48,10 @@ const _: () = {
         }
     }
     impl ::core::convert::From<__rpc::Status> for BankError {
-        fn from(mut status: __rpc::Status) -> Self {
+        fn from(status: __rpc::Status) -> Self {
             match (
                 status.code(),
-                __rpc::sent_variant::<__BankErrorDetail>(&mut status),
+                __rpc::sent_variant::<Self, __BankErrorDetail>(&status),
             ) {
                 (
                     __rpc::Code::NotFound,

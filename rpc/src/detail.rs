@@ -132,10 +132,10 @@ pub fn with_variant<T: ErrorMessage>(status: Status, detail: &T) -> Status {
     with_detail(status, T::TYPE_URL, detail).with_label(variant_of(detail).label())
 }
 
-/// Returns the variant in a status, if `T` or a compatible version of it has written the detail.
+/// Returns the variant in a status, if the enum `E` or a compatible version of it has written the detail `T`.
 #[must_use]
-pub fn sent_variant<T: ErrorMessage>(status: &mut Status) -> Option<T> {
-    let is_declared = status.take_is_declared();
+pub fn sent_variant<E: 'static, T: ErrorMessage>(status: &Status) -> Option<T> {
+    let is_declared = status.is_returned_as::<E>();
     let detail = detail(status, T::TYPE_URL)?;
     // Released servers and those of other frameworks send no label.
     let is_sent = status

@@ -36,8 +36,8 @@ struct Inner {
     detail_type: Option<TypeId>,
     /// Describes the enum that has written the typed detail. `agreement/label.rs` has the format.
     label: Option<Bytes>,
-    /// Whether a client is converting the status into the error that its method declares.
-    is_declared: bool,
+    /// The error type of the method whose client has returned the status.
+    returned_as: Option<TypeId>,
 }
 
 /// Whether a handler has seen the call.
@@ -127,7 +127,7 @@ impl Status {
             explains_source: false,
             detail_type: None,
             label: None,
-            is_declared: false,
+            returned_as: None,
         }))
     }
 
@@ -276,9 +276,9 @@ impl Status {
         self
     }
 
-    /// Returns whether this is the conversion into the error that the client's method declares. Later conversions are not.
-    pub(crate) fn take_is_declared(&mut self) -> bool {
-        std::mem::take(&mut self.0.is_declared)
+    /// Returns whether a client has returned the status from a method with the error type `E`.
+    pub(crate) fn is_returned_as<E: 'static>(&self) -> bool {
+        self.0.returned_as == Some(TypeId::of::<E>())
     }
 
     /// Removes the details of this type.
@@ -311,7 +311,7 @@ impl Status {
         if status.0.accepted == Accepted::No {
             status.0.accepted = Accepted::NoAndReturned;
         }
-        status.0.is_declared = TypeId::of::<E>() != TypeId::of::<Self>();
+        status.0.returned_as = Some(TypeId::of::<E>());
         status.into()
     }
 
@@ -348,7 +348,7 @@ impl fmt::Debug for Status {
             explains_source: _,
             detail_type: _,
             label: _,
-            is_declared: _,
+            returned_as: _,
         } = &*self.0;
         let mut out = f.debug_struct("Status");
         out.field("code", code).field("message", message);

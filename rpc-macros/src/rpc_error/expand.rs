@@ -145,8 +145,8 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             }
         }
         impl ::core::convert::From<__rpc::Status> for #ident {
-            fn from(mut status: __rpc::Status) -> Self {
-                match (status.code(), __rpc::sent_variant::<#detail>(&mut status)) {
+            fn from(status: __rpc::Status) -> Self {
+                match (status.code(), __rpc::sent_variant::<Self, #detail>(&status)) {
                     #(#from_detail,)*
                     _ => Self::#other_statuses(status),
                 }

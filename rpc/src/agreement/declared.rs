@@ -93,17 +93,28 @@ impl Declared {
     /// The refusal repeats the id, so it answers this very call, and no handler has seen the call. This
     /// also holds if a proxy has not passed on that the call was not accepted.
     pub(crate) fn is_asked(method: &MethodDescriptor, status: &Status) -> bool {
+        Self::wanted(status)
+            .is_some_and(|id| Self::of(method).is_some_and(|it| HEXLOWER.encode(&it.id) == id))
+    }
+
+    /// Returns the id of the outline for which a status asks.
+    pub(crate) fn wanted(status: &Status) -> Option<&str> {
         let wanted = status.metadata().get(WANTED);
-        let wanted = wanted.filter(|_| status.code() == Code::FailedPrecondition);
-        wanted.is_some_and(|id| Self::of(method).is_some_and(|it| HEXLOWER.encode(&it.id) == id))
+        wanted.filter(|_| status.code() == Code::FailedPrecondition)
+    }
+
+    /// Returns whether one of this method's errors has written the detail of a status.
+    pub(super) fn has_written(&self, status: &Status) -> bool {
+        let first = status.details().first();
+        let written = first.and_then(|it| status.detail_type(&it.type_url));
+        self.errors.iter().any(|(_, own)| Some(*own) == written)
     }
 
     /// Removes a typed detail that has the name of one of this method's errors, but another Rust type.
     pub(crate) fn without_foreign_detail(&self, mut status: Status) -> Status {
         for (name, _) in &self.errors {
             let url = format!("type.googleapis.com/{name}");
-            let is_foreign = |written| self.errors.iter().all(|(_, own)| *own != written);
-            if status.detail_type(&url).is_some_and(is_foreign) {
+            if status.detail_type(&url).is_some() && !self.has_written(&status) {
                 status = status.without_detail(&url);
             }
         }

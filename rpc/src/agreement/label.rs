@@ -10,7 +10,9 @@
 
 use std::{any::TypeId, sync::OnceLock};
 
+use super::declared::Declared;
 use crate::{
+    method::MethodDescriptor,
     proto::{
         Describe,
         outline::{Name, Outline, conflict, identify},
@@ -59,8 +61,7 @@ impl ErrorVariant {
         }
         match &label[HEAD_BYTES..] {
             _ if label[16..HEAD_BYTES] == own[16..HEAD_BYTES] => true,
-            // The server has compared the declared errors before it ran the handler.
-            [] => is_declared,
+            COMPARED => is_declared,
             sent => Outline::decode(sent).is_some_and(|it| conflict(outline, &it.0).is_none()),
         }
     }
@@ -82,8 +83,23 @@ impl ErrorVariant {
     }
 }
 
+/// Completes the label of a handler's error, if its outline was too large and the method declares the error.
+pub(crate) fn mark_compared(status: Status, method: &MethodDescriptor) -> Status {
+    let is_declared = || Declared::of(method).is_some_and(|it| it.has_written(&status));
+    match status.label() {
+        Some(head) if head.len() == HEAD_BYTES && is_declared() => {
+            let label = [head, COMPARED].concat();
+            status.with_label(&label)
+        }
+        _ => status,
+    }
+}
+
 /// The outline and the label of a variant.
 type Outlined = (Outline, Vec<u8>);
 
 /// Size of a label without its outline.
 const HEAD_BYTES: usize = 24;
+
+/// Replaces the outline of an error that the server has compared with the client's before it ran the handler.
+const COMPARED: &[u8] = &[0];

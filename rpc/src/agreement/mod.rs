@@ -17,7 +17,7 @@ mod verdicts;
 
 pub(crate) use claim::{Claim, Claimed};
 pub(crate) use declared::{Declared, ServiceId, service_id};
-pub(crate) use label::ErrorVariant;
+pub(crate) use label::{ErrorVariant, mark_compared};
 pub(crate) use verdicts::{Verdict, Verdicts};
 #[cfg(feature = "fuzzing")]
 pub use verdicts::{judge_outline, outline_of};

@@ -20,7 +20,7 @@ impl Executions {
     pub(crate) const UNWATCHED: Self = Self(None);
 
     /// Returns the function that corrects the status of the attempt that follows.
-    pub(crate) fn watch(&mut self) -> impl Fn(Status) -> Status + Send + use<> {
+    pub(crate) fn watch(&mut self) -> impl FnOnce(Status) -> Status + Send + use<> {
         let count = Arc::clone(self.0.get_or_insert_default());
         let before = count.load(SeqCst);
         move |status| {

@@ -6,6 +6,10 @@ use std::{
 };
 
 use super::{Body, Request, replay::ReplayBuffer};
+use crate::{
+    agreement::{Claimed, Declared},
+    status::Status,
+};
 
 /// A request, and as many messages of its stream as [`MAX_KEPT_BYTES`] allows. Each attempt sends a
 /// copy, which it takes as late as possible: a future that holds a request is large.
@@ -28,7 +32,8 @@ impl<'a> Kept<'a> {
         }
     }
 
-    /// Returns the request of an attempt. Each attempt calls this at most once.
+    /// Returns the request of an attempt. Each attempt calls this at most once, and once more after
+    /// [`add_outline_for`](Self::add_outline_for).
     #[inline]
     pub(crate) fn copy(&mut self) -> Request {
         let body = match self.request.body.as_one() {
@@ -50,6 +55,19 @@ impl<'a> Kept<'a> {
             Some(buffer) => Some(self.request.with_body(buffer.whole()?)),
             None => Some(self.copy()),
         }
+    }
+
+    /// Adds the outline to the request if `status` asks for it. Returns whether the call must be sent again.
+    #[cold]
+    pub(crate) fn add_outline_for(&mut self, status: &Status) -> bool {
+        let is_asked = |method| Declared::is_asked(method, status);
+        if self.request.claimed != Claimed::Method
+            || !self.request.method.descriptor().is_some_and(is_asked)
+        {
+            return false;
+        }
+        self.request.claimed = Claimed::MethodAgain;
+        self.rewind()
     }
 
     /// Stops keeping messages, because the call was answered.

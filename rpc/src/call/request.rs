@@ -205,20 +205,6 @@ impl Request {
         }
     }
 
-    /// Adds the outline to the claim if `status` asks for it. Returns whether the call must be sent again.
-    #[cold]
-    pub(super) fn add_outline_for(&mut self, status: &crate::status::Status) -> bool {
-        let method = self
-            .method
-            .descriptor()
-            .filter(|_| self.claimed == Claimed::Method);
-        let is_asked = method.is_some_and(|it| Declared::is_asked(it, status));
-        if is_asked {
-            self.claimed = Claimed::MethodAgain;
-        }
-        is_asked
-    }
-
     /// Sets the claim that a transport has received.
     pub(crate) fn set_claim(&mut self, claim: Option<Claim>) {
         self.claimed = claim.map_or(Claimed::Nothing, |claim| {

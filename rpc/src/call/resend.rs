@@ -62,7 +62,7 @@ pub(crate) fn send(
                 }
                 Err(status) => status.of_this_call(),
             };
-            if kept.request.add_outline_for(&status) && kept.rewind() {
+            if kept.add_outline_for(&status) {
                 continue;
             }
             was_accepted |= status.was_accepted();

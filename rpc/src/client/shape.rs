@@ -205,7 +205,10 @@ impl<C: Dispatch> Client<C> {
             },
             sizes,
             deadline,
-            claimed: Claimed::Method,
+            claimed: match options {
+                Some(options) if options.is_unclaimed => Claimed::Nothing,
+                _ => Claimed::Method,
+            },
             expiry: Expiry::new(Method::Known(method), Side::Client, deadline, parent)?,
         })
     }
@@ -238,7 +241,9 @@ impl<C: Dispatch> Client<C> {
         request: Q,
         delivery: Option<&Arc<Delivery>>,
     ) -> Result<(Response, Codec)> {
-        call.claimed = Claimed::MethodAgain;
+        if call.claimed == Claimed::Method {
+            call.claimed = Claimed::MethodAgain;
+        }
         let codec = self.channel.codec(call.method.service());
         let message = call.encode(codec, &request)?;
         drop(request);
@@ -418,11 +423,7 @@ impl Outgoing<'_> {
             compression: options.compression(),
             is_nested: options.is_nested,
             wait: options.wait,
-            claimed: if options.is_unclaimed {
-                Claimed::Nothing
-            } else {
-                self.claimed
-            },
+            claimed: self.claimed,
             ..Request::new(method, codec, body)
         }
     }

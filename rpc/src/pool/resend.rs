@@ -119,7 +119,14 @@ impl<C: Connect> Policy for Attempts<'_, C> {
         if request.is_oneway() {
             Delivery::passes(request, &lease.entry().destination);
         }
-        match lease.connection.dispatch(kept.copy()).await {
+        let answer = loop {
+            match lease.connection.dispatch(kept.copy()).await {
+                // The outline must reach the member that has asked, or that member would ask again each time.
+                Err(status) if kept.add_outline_for(&status) => {}
+                answer => break answer,
+            }
+        };
+        match answer {
             Ok(mut response) => {
                 lease.answered();
                 lease.has_failed = Some(false);

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::size_limits::SizeLimits;
 use crate::{
+    agreement::Declared,
     call::{Body, Codec, Expiry, Request, Response, Side},
     code::Code,
     connection::ChannelState,
@@ -116,7 +117,12 @@ impl<D: Dispatch> Dispatch for Relay<D> {
 fn without_resend(status: Status) -> Status {
     // A wrong codec concerns a client in this process, which encodes the call again.
     // No retry follows `UNIMPLEMENTED`, but the caller may try another server.
-    if status.was_accepted() || status.is_wrong_codec() || status.code() == Code::Unimplemented {
+    // Only the caller can answer a request for its outline.
+    if status.was_accepted()
+        || Declared::wanted(&status).is_some()
+        || status.is_wrong_codec()
+        || status.code() == Code::Unimplemented
+    {
         status
     } else {
         status.clone().with_accepted().with_source(status)

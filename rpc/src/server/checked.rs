@@ -1,12 +1,11 @@
 //! [`Checked`]: keeps the user's layers from reporting a call as not accepted after its handler has run, and
-//! from disturbing the comparison of schemas.
+//! from returning an error that passes for that of the method.
 
 use futures_util::TryFutureExt as _;
 
-use super::conflicts::Question;
 use crate::size_limits::SizeLimits;
 use crate::{
-    agreement::{Claimed, Declared},
+    agreement::Declared,
     call::{Codec, Request, Response},
     dispatch::Dispatch,
     method::{MethodDescriptor, ServiceDescriptor},
@@ -20,13 +19,7 @@ impl<D: Dispatch> Dispatch for Checked<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.executions.watch();
         let method = request.method.descriptor();
-        let question = (request.claimed == Claimed::Other).then(|| Question::of(&mut request));
         self.0.dispatch(request).map_err(move |status| {
-            // Layers may have rewritten the question. It no longer applies if one of them has run a handler.
-            let question = question.and_then(|it| it.asked()).map(&check);
-            if let Some(question) = question.filter(|it| !it.was_accepted()) {
-                return question;
-            }
             // The error of a layer may have the same name as that of the method.
             let declared = method
                 .filter(|_| !status.details().is_empty())

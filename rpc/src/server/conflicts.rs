@@ -1,6 +1,6 @@
 //! Refuses and reports the calls whose client and server could misread each other's values.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use crate::{
     agreement::{Claimed, Declared, Verdict, Verdicts},
@@ -30,13 +30,7 @@ pub(super) fn check(
         .map_or(verdicts, Arc::as_ref);
     let reason = match verdicts.judge(claim, own) {
         Verdict::Agrees => return Ok(()),
-        Verdict::Unknown => {
-            let status = Declared::ask(method.path, claim);
-            if let Some(Question(asked)) = request.extension() {
-                asked.get_or_init(|| status.clone());
-            }
-            return Err(status);
-        }
+        Verdict::Unknown => return Err(Declared::ask(method.path, claim)),
         Verdict::Conflicts(reason) => reason,
     };
     let (path, is_tolerated) = (method.path, request.extension::<Tolerate>().is_some());
@@ -53,25 +47,6 @@ pub(super) fn check(
          the server runs such calls anyway"
     ))
     .with_not_accepted())
-}
-
-/// The refusal with which the server asks for the outline of a call, as it was before the layers saw it.
-#[derive(Clone, Default)]
-pub(super) struct Question(Arc<OnceLock<Status>>);
-
-impl Question {
-    #[cold]
-    pub(super) fn of(request: &mut Request) -> Self {
-        request.extension().cloned().unwrap_or_else(|| {
-            let question = Self::default();
-            request.set_extension(question.clone());
-            question
-        })
-    }
-
-    pub(super) fn asked(&self) -> Option<Status> {
-        self.0.get().cloned()
-    }
 }
 
 /// Marks the requests of a router with `tolerate_schema_conflicts`.

@@ -4,6 +4,7 @@ mod checked;
 mod conflicts;
 mod guard;
 mod lookup;
+mod question;
 mod requests;
 mod router;
 mod schedule;

@@ -6,11 +6,12 @@ use super::{
     checked::Checked,
     conflicts::{Provide, Tolerate},
     lookup::{is_plain, no_such_service, not_a_path, resolve, service_of},
+    question::{above_layers, below_layers},
     service::{Server, Service},
 };
 use crate::size_limits::SizeLimits;
 use crate::{
-    agreement::Verdicts,
+    agreement::{Claimed, Verdicts},
     call::{Codec, Encoding, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
     connection::ChannelState,
     dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, lowest},
@@ -346,6 +347,12 @@ impl Router {
         }
     }
 
+    /// Returns whether a service behind layers may ask for the outline of this request.
+    #[inline]
+    fn may_ask(&self, request: &Request) -> bool {
+        request.claimed == Claimed::Other && self.layered.is_some()
+    }
+
     /// Returns the channel for the request: the outermost layer, or the service if there are no layers.
     fn route(&self, request: &mut Request) -> Result<&Channel> {
         if !self.extensions.is_empty() {
@@ -399,6 +406,9 @@ impl Dispatch for Router {
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
         match self.route(&mut request) {
+            Ok(channel) if self.may_ask(&request) => self.answer(request, |it| {
+                above_layers(it, |it| channel.dispatch_boxed(it))
+            }),
             Ok(channel) => self.answer(request, |it| channel.dispatch_boxed(it)),
             Err(status) => Box::pin(ready(Err(status))),
         }
@@ -409,6 +419,9 @@ impl Dispatch for Router {
         mut request: Request,
     ) -> BoxFuture<'static, Result<Response>> {
         match self.route(&mut request) {
+            Ok(channel) if self.may_ask(&request) => {
+                self.answer(request, |it| above_layers(it, |it| channel.owned(it)))
+            }
             Ok(channel) => self.answer(request, |it| channel.owned(it)),
             Err(status) => Box::pin(ready(Err(status))),
         }
@@ -547,6 +560,9 @@ impl Dispatch for Services {
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
         match self.route(&mut request) {
+            Ok(channel) if request.claimed == Claimed::Other => {
+                below_layers(request, |it| channel.dispatch_boxed(it))
+            }
             Ok(channel) => channel.dispatch_boxed(request),
             Err(status) => Box::pin(ready(Err(status))),
         }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::{requests::Requests, subscription::Subscription};
 use crate::{
+    agreement::mark_compared,
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
         Method, Request, Response, Side, Streaming, catch, check_metadata,
@@ -274,7 +275,7 @@ impl Call {
         });
         match encoded {
             Ok(message) => self.finish(message),
-            Err(status) => Err(self.context.fail(status)),
+            Err(status) => Err(self.context.fail(self.method, status)),
         }
     }
 
@@ -284,7 +285,7 @@ impl Call {
         E: CallError,
         E2: CallError,
     {
-        let stream = responses.map_err(|error| self.context.fail(error.into()))?;
+        let stream = responses.map_err(|error| self.context.fail(self.method, error.into()))?;
         let metadata = self.context.headers(self.method)?;
         let (shutdown, transport) = match &self.context.0 {
             _ if !stream.ends_at_shutdown() => (None, None),
@@ -397,7 +398,7 @@ impl<R: Send + 'static, E: CallError> Responses<R, E> {
                 self.trailers = trailers;
                 None
             }
-            Err(status) => Some(Err(self.context.fail(status))),
+            Err(status) => Some(Err(self.context.fail(self.method, status))),
         })
     }
 }
@@ -441,8 +442,8 @@ impl HandlerContext {
 
     /// Returns the status of a call whose handler has failed. The metadata that the handler has set is added to the status, because a
     /// failed call has only one block of metadata, the trailing one.
-    fn fail(&self, status: Status) -> Status {
-        let mut status = status.of_handler();
+    fn fail(&self, method: &MethodDescriptor, status: Status) -> Status {
+        let mut status = mark_compared(status, method).of_handler();
         let Some(context) = &self.0 else {
             return status;
         };

@@ -1,6 +1,9 @@
 //! Schemas with hundreds of fields.
 
-use blixard_rpc::{Code, Result, Router, Streaming, iroh_service, message};
+use blixard_rpc::{
+    Code, Result, Router, RpcError, Status, Streaming, iroh_service, message,
+    middleware::{Authorize, Caller},
+};
 
 use super::ways::{Way, grpc, iroh, relayed};
 
@@ -23,8 +26,25 @@ macro_rules! version {
             #[derive(Default)]
             pub(super) struct Large { $($name: Option<$name>,)* $($last)* }
 
+            #[derive(RpcError)]
+            pub(super) enum Error {
+                #[rpc(message = "rejected")]
+                Rejected(Box<Large>),
+                #[rpc(status)]
+                Other(Status),
+            }
+
+            impl std::fmt::Debug for Error {
+                fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                    write!(f, "{self}")
+                }
+            }
+
             #[iroh_service]
             pub(super) trait Api {
+                async fn reject(&self) -> Result<(), Error> {
+                    Err(Error::Rejected(Box::default()))
+                }
                 async fn put(&self, _large: Large) -> Result<()> {
                     Ok(())
                 }
@@ -72,4 +92,20 @@ async fn a_schema_with_a_thousand_fields_is_compared() {
     check(iroh, true).await;
     check(grpc, false).await;
     check(relayed, false).await;
+}
+
+#[tokio::test]
+async fn a_large_error_of_another_version_is_decoded_only_after_a_comparison() {
+    use old::Api as _;
+    let router = Router::from(new::ApiServer::new(()));
+    let refuse = Authorize::new(|_: &Caller<'_>| Err(new::Error::Rejected(Box::default()).into()));
+    for (router, is_compared) in [(router.clone().layer(refuse), false), (router, true)] {
+        let (channel, _server) = grpc(router).await;
+        let error = old::ApiClient::new(channel).reject().await.unwrap_err();
+        assert_eq!(
+            matches!(error, old::Error::Rejected(_)),
+            is_compared,
+            "{error}"
+        );
+    }
 }

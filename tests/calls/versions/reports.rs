@@ -13,7 +13,7 @@ use super::{
         Handlers, assert_refused, new,
         old::{File, Note, Store as _, StoreClient},
     },
-    ways::{Way, grpc, iroh, memory},
+    ways::{Way, grpc, iroh, memory, relay},
 };
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn only_the_first_call_of_another_version_is_sent_again() {
                     .unwrap();
             }
             assert_eq!(
-                value(&metrics, r#"method="Echo",code="FAILED_PRECONDITION"}"#),
+                value(&metrics, r#"method="Echo",code="CANCELLED"}"#),
                 expected
             );
             assert_eq!(value(&metrics, r#"method="Echo",code="OK"}"#), 5);
@@ -77,6 +77,23 @@ async fn layers_that_rewrite_errors_do_not_disturb_compatible_calls() {
     check(memory).await;
     check(iroh).await;
     check(grpc).await;
+}
+
+#[tokio::test]
+async fn no_layer_of_a_server_or_a_relay_can_answer_the_request_for_an_outline() {
+    let strict = || {
+        from_fn(|request: Request, next: Next| async move {
+            Ok(next.run(request).await.expect("the layer sees no refusal"))
+        })
+    };
+    let handlers = Handlers::default();
+    let last = iroh(handlers.of_new().layer(strict())).await;
+    let (channel, _relay) = grpc(relay(&last).layer(strict())).await;
+    StoreClient::new(channel)
+        .echo(&Context::background(), Note::default())
+        .await
+        .unwrap();
+    assert_eq!(handlers.take(), ["echo"]);
 }
 
 #[tokio::test]

@@ -57,6 +57,7 @@ fn numbers_that_follow_from_the_order_are_checked_by_name() {
         { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct A { #[tag(2)] y: u32, #[tag(1)] z: u32 } } A => ACCEPTED;
         { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct A { #[tag(1)] y: u32 } } A => "`A.y: uint32 = 2`";
         { #[message] enum A { Unset = 0, Low = 1, #[unknown] Other(i32) } } A, { #[message] enum A { Low, High, #[unknown] Other(i32) } } A => "`A.Low = 1`";
+        { #[message] struct A { x: u32, _x: u32 } } A, { #[message] struct A { _x: u32, x: u32 } } A => "`A._x: uint32 = 2`";
         { #[message] struct A { _y: u32 } } A, { #[message] struct A { x: u32, y: u32 } } A => "`A.y: uint32 = 2`";
         { #[message] struct A { nick: String, #[not_sent] secret: String } } A, { #[message] struct A { secret: String } } A => "`#[not_sent]`";
         { #[message] enum A { X = 0, Y = 1, #[unknown] Other(i32) } } A, { #[message] enum A { Y = 0, X = 1, #[unknown] Other(i32) } } A => ACCEPTED;
@@ -108,6 +109,7 @@ fn an_omitted_value_does_not_become_another_default() {
     check! {
         {} uuid::Uuid, {} String => "`value: Uuid = 1` and the server has `value: string = 1`: an empty value";
         {} HashMap<u32, uuid::Uuid>, {} HashMap<u32, std::path::PathBuf> => "another default";
+        { #[message] struct A { #[tag(1)] x: Vec<u8> } } A, { #[message] struct A { x: [u8; 4] } } A => "another default";
         {} Vec<u8>, {} [u8; 4] => "another default";
         {} [u8; 32], {} [u8; 16] => "`value: [u8; 32] = 1` and the server has `value: [u8; 16] = 1`";
         {} String, {} uuid::Uuid => ACCEPTED;

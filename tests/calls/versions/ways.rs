@@ -179,7 +179,7 @@ async fn dual(router: Router) -> Way {
     )
 }
 
-fn relay(to: &Way) -> Router {
+pub(super) fn relay(to: &Way) -> Router {
     Router::new().fallback(Relay::new(to.0.clone()))
 }
 

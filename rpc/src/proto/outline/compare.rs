@@ -9,7 +9,7 @@ use prost_types::field_descriptor_proto::Type;
 
 use super::{
     model::{Declaration, Form, Member, Name, Numbering, Outline},
-    rules::{Cardinality, Change, Counterpart, FieldKind, Nature, ValueKind, type_name},
+    rules::{Cardinality, Change, Chosen, Counterpart, FieldKind, Nature, ValueKind, type_name},
 };
 
 /// Returns the description of the first conflict: both declarations, the effect and the remedy.
@@ -158,16 +158,24 @@ impl Pair<'_> {
     }
 
     fn of_members(&self, members: [&Member; 2]) -> Option<String> {
-        let is_chosen = members.iter().any(|it| it.is_chosen());
+        let is_imported = self.types.iter().any(|it| it.form == Form::Imported);
+        let chosen = match members.map(Member::is_chosen) {
+            [false, false] => Chosen::Neither,
+            [true, false] | [false, true] if !is_imported => Chosen::One,
+            _ => Chosen::Both,
+        };
         let sides = || [0, 1].map(|side| self.member(side, members[side]));
         // Without this rule, a member of another platform would pass for a renamed one.
         let is_gated = |side: usize| self.types[1 - side].gated.contains(&members[side].name);
-        if !is_chosen && members[0].name != members[1].name && (is_gated(0) || is_gated(1)) {
+        if chosen != Chosen::Both
+            && members[0].name != members[1].name
+            && (is_gated(0) || is_gated(1))
+        {
             let effect = "`#[cfg]` or `#[not_sent]` has removed one of them from the other build, where its number belongs to another name";
             return Some(describe(sides(), effect, self.keep_numbers()));
         }
         let (written, read) = (members[self.writer].kind?, members[1 - self.writer].kind?);
-        let remedy = match written.misread(read, is_chosen)? {
+        let remedy = match written.misread(read, chosen)? {
             change @ Change::Presence => (
                 change,
                 "add a new optional field, or accept this with `#[tag(n)]` on the field",

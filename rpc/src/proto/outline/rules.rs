@@ -41,6 +41,16 @@ impl<M> Counterpart<M> {
     }
 }
 
+/// The sides that have chosen the number of a field.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Chosen {
+    Neither,
+    /// A new tag accepts an `Option`, and a number in place of an enum or a `bool`.
+    One,
+    /// Only the rules of protobuf apply, as they do if a side comes from a `.proto` file.
+    Both,
+}
+
 /// The type of a field, as far as it affects the bytes and their meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldKind {
@@ -169,19 +179,21 @@ impl FieldKind {
 
     /// Returns the change through which `reader` could take a value of this field for another value.
     /// Changes that the reader notices itself fail only the calls with such a value.
-    ///
-    /// With `is_chosen`, only the rules of protobuf apply.
-    pub(super) fn misread(self, reader: Self, is_chosen: bool) -> Option<Change> {
+    pub(super) fn misread(self, reader: Self, chosen: Chosen) -> Option<Change> {
         let presence = || match self.cardinality {
             // The writer omits zero, which the reader takes for `None`.
             Cardinality::One => self.value.omits_zero(),
             // The reader takes `None` for its default.
             _ => reader.value.nature != Nature::Required,
         };
-        let omitted = |written: ValueKind, read| written.misread_empty(read).filter(|_| !is_chosen);
+        let omitted = |written: ValueKind, read| {
+            written
+                .misread_empty(read)
+                .filter(|_| chosen != Chosen::Both)
+        };
         let part = match (self.cardinality, reader.cardinality) {
             (Cardinality::Map(written), Cardinality::Map(read)) => written
-                .misread(read, is_chosen)
+                .misread(read, chosen)
                 .or_else(|| omitted(written, read))
                 .or_else(|| omitted(self.value, reader.value)),
             (Cardinality::One, Cardinality::One) => omitted(self.value, reader.value),
@@ -189,12 +201,12 @@ impl FieldKind {
         };
         let cardinality = self.cardinality_change(reader);
         self.value
-            .misread(reader.value, is_chosen)
+            .misread(reader.value, chosen)
             .or(part)
             .or_else(|| {
                 cardinality.filter(|it| match it {
-                    Change::Presence => !is_chosen && presence(),
-                    Change::Set => !is_chosen,
+                    Change::Presence => chosen == Chosen::Neither && presence(),
+                    Change::Set => chosen != Chosen::Both,
                     _ => true,
                 })
             })
@@ -229,12 +241,14 @@ impl ValueKind {
         })
     }
 
-    fn misread(self, reader: Self, is_chosen: bool) -> Option<Change> {
+    fn misread(self, reader: Self, chosen: Chosen) -> Option<Change> {
         let content = |it: Self| [Nature::Json, Nature::Postcard].map(|of| it.nature == of);
         match self.change(reader) {
-            Some(Change::EnumAsNumber | Change::EnumRange) if !is_chosen => Some(Change::Meaning),
+            Some(Change::EnumAsNumber | Change::EnumRange) if chosen == Chosen::Neither => {
+                Some(Change::Meaning)
+            }
             Some(Change::EnumAsNumber) => None,
-            Some(Change::Bool) if is_chosen && self.proto == Type::Bool => None,
+            Some(Change::Bool) if chosen != Chosen::Neither && self.proto == Type::Bool => None,
             Some(change @ (Change::Width | Change::Sign | Change::EnumRange)) => {
                 let ((bits, is_signed), (read_bits, reads_signed)) =
                     (range(self.proto), range(reader.proto));
@@ -248,13 +262,14 @@ impl ValueKind {
             }
             // The text of an identifier is not its bytes.
             Some(Change::Utf8)
-                if !is_chosen && matches!(self.nature, Nature::Uuid | Nature::Required) =>
+                if chosen != Chosen::Both
+                    && matches!(self.nature, Nature::Uuid | Nature::Required) =>
             {
                 Some(Change::Meaning)
             }
-            None | Some(Change::Utf8) => {
-                (!is_chosen && content(self) != content(reader)).then_some(Change::Meaning)
-            }
+            None | Some(Change::Utf8) => (chosen != Chosen::Both
+                && content(self) != content(reader))
+            .then_some(Change::Meaning),
             change => change,
         }
     }

@@ -259,7 +259,16 @@ impl<'a> Builder<'a> {
     fn fields(&mut self, entry: &TypeEntry, tag: u32, fields: &[Field]) -> Vec<Member> {
         let members = fields.iter().map(|Field { info, of }| {
             let kind = Some(self.kind(*of));
-            self.member((entry, tag), info.tag as i32, info.name, kind)
+            let namesakes = fields
+                .iter()
+                .filter(|it| plain(it.info.name) == plain(info.name));
+            let is_unused = info.name.starts_with('_') && namesakes.count() == 1;
+            let name = if is_unused {
+                plain(info.name)
+            } else {
+                info.name
+            };
+            self.member((entry, tag), info.tag as i32, name, kind)
         });
         members.collect()
     }
@@ -281,7 +290,7 @@ impl<'a> Builder<'a> {
         Member {
             number,
             numbering,
-            name: self.outline.name(plain(name)),
+            name: self.outline.name(name),
             kind,
         }
     }

@@ -137,6 +137,10 @@ fn write_details(status: &Status, details: &[u8], limit_bytes: usize, block: &mu
 /// metadata cannot be read.
 pub(crate) fn read(block: &HeaderMap) -> Option<Result<Metadata>> {
     let code = headers::find(block, &GRPC_STATUS)?;
+    // Most calls end with these trailers.
+    if block.len() == 1 && code == "0" {
+        return Some(Ok(Metadata::new()));
+    }
     let code = std::str::from_utf8(code.as_bytes())
         .ok()
         .and_then(|text| text.parse().ok())
