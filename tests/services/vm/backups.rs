@@ -77,7 +77,9 @@ async fn a_backup_has_the_disks_of_one_instant() {
         .await
         .unwrap();
     let [ours, _] = overlays(&node.folder.0, &runs);
-    until_written(&ours, 5).await;
+    // The stop may have come between the writes of one number to the two disks. The guest repairs that
+    // gap when it has written all slots again.
+    until_written(&ours, 20).await;
 
     let restored = Folder::new();
     let copy = restored.0.join("backup");
