@@ -39,7 +39,9 @@ async fn a_conflict_is_refused_through_a_tunnel_and_inspected() {
     let refusal = client.pay(1, 2).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
     assert!(
-        refusal.message().contains("`PayRequest.to: uint32 = 2`"),
+        refusal
+            .message()
+            .contains("`BankPayRequest.to: uint32 = 2`"),
         "{refusal}"
     );
 
