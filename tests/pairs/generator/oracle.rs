@@ -14,10 +14,17 @@ pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
         .all(|(old, new)| old.is_plain() == new.is_plain())
         && old.is_message(&old.result) == new.is_message(&new.result)
         && old.takes_message() == (new.takes_message() && bundle.is_none());
+    let is_nested = |inner: &Service, outer: &Service| {
+        let arguments = inner.only_argument().zip(outer.only_argument());
+        let mut wholes = arguments
+            .into_iter()
+            .chain([(&inner.result, &outer.result)]);
+        wholes.any(|(value, around)| !inner.is_message(value) && looks_nested(value, around, outer))
+    };
     if pairs.iter().any(|(old, new)| looks_renamed(old, new))
         || replaces_message(old, new)
-        || looks_nested(old, new)
-        || looks_nested(new, old)
+        || is_nested(old, new)
+        || is_nested(new, old)
     {
         "Anything"
     } else if has_same_form
@@ -64,9 +71,10 @@ fn replaces_message(old: &Service, new: &Service) -> bool {
         && !new.declarations[0].members.iter().any(is_bundle)
 }
 
-/// Returns whether one result is a struct that begins with the other result, although no edit has put it there.
-fn looks_nested(inner: &Service, outer: &Service) -> bool {
-    let Type::Declared(index) = outer.result else {
+/// Returns whether a whole request or result is a struct that begins with the other version's `value`,
+/// although no edit has put it there.
+fn looks_nested(value: &Type, around: &Type, outer: &Service) -> bool {
+    let Type::Declared(index) = *around else {
         return false;
     };
     let outer = &outer.declarations[index];
@@ -76,11 +84,11 @@ fn looks_nested(inner: &Service, outer: &Service) -> bool {
         Type::Scalar("Vec<u8>" | "PathBuf" | "Uuid" | "IpAddr") => Type::Scalar("String"),
         other => other.clone(),
     };
-    let is_alike = |it: &Type| outer.is_tagged || family(it) == family(&inner.result);
+    let is_alike = |it: &Type| {
+        outer.is_tagged && matches!(value, Type::Scalar(_)) || family(it) == family(value)
+    };
     let is_inner = |it: &Member| it.data.as_ref().is_some_and(is_alike);
-    outer.kind == Kind::Struct
-        && !inner.is_message(&inner.result)
-        && outer.compiled().next().is_some_and(is_inner)
+    outer.kind == Kind::Struct && outer.compiled().next().is_some_and(is_inner)
 }
 
 /// Returns each combination of an old and a new member, and whether they have the same number.
