@@ -40,11 +40,6 @@ impl Runtime {
         }
     }
 
-    /// Returns whether the settings contain the path.
-    pub(crate) const fn is_set(&self) -> bool {
-        self.is_set
-    }
-
     /// Replaces `::blixard_rpc` in generated code.
     pub(crate) fn apply(&self, tokens: TokenStream) -> TokenStream {
         match &self.path {

@@ -39,18 +39,12 @@ pub(crate) fn warnings(input: &DeriveInput) -> TokenStream {
 enum Place<'a> {
     Type,
     Variant,
-    NamedField(&'a Field),
-    Value,
+    Field(&'a Field),
 }
 
 fn check_fields(fields: &Fields, out: &mut TokenStream) {
     for field in fields.iter().filter(|it| !has(&it.attrs, "not_sent")) {
-        let place = if field.ident.is_some() {
-            Place::NamedField(field)
-        } else {
-            Place::Value
-        };
-        check(&field.attrs, place, out);
+        check(&field.attrs, Place::Field(field), out);
     }
 }
 
@@ -85,19 +79,16 @@ fn effect(setting: &Meta, place: Place<'_>) -> Option<&'static str> {
     let key = setting.path().get_ident()?.to_string();
     let has_value = matches!(setting, Meta::NameValue(_));
     Some(match (&*key, place) {
-        ("skip" | "skip_serializing" | "skip_deserializing", Place::NamedField(_)) => {
+        ("skip" | "skip_serializing" | "skip_deserializing", Place::Field(_)) => {
             "this field is sent; to skip it, write `#[not_sent]`; to send it, write"
-        }
-        ("skip" | "skip_serializing" | "skip_deserializing", Place::Value) => {
-            "this value is sent; to skip it, make it a named field with `#[not_sent]`; to send it, write"
         }
         ("skip" | "skip_serializing" | "skip_deserializing", Place::Variant) => {
             "this variant is sent; to keep its data back, write `#[not_sent]` on its fields; to send it, write"
         }
         ("default", Place::Type) => DEFAULT,
         ("default", _) if has_value => DEFAULT,
-        ("default", Place::NamedField(field)) if has_own_default(field) => DEFAULT,
-        (_, Place::NamedField(field)) if has(&field.attrs, "convert") => return None,
+        ("default", Place::Field(field)) if has_own_default(field) => DEFAULT,
+        (_, Place::Field(field)) if has(&field.attrs, "convert") => return None,
         ("with" | "serialize_with" | "deserialize_with" | "into" | "from" | "try_from", _) => {
             "the value is sent as it is, without this conversion; to convert or to check a field, write `#[convert(..)]`; to accept this, write"
         }

@@ -1,6 +1,9 @@
 //! Reads the names and arguments of types. A macro cannot resolve types, so only the last name of a path counts.
 
-use syn::{GenericArgument, PathArguments, PathSegment, Type, TypePath};
+use syn::{
+    GenericArgument, Ident, Path, PathArguments, PathSegment, Type, TypePath,
+    visit::{self, Visit},
+};
 
 /// Removes parentheses around a type, and the invisible groups that `macro_rules!` adds.
 pub(crate) fn peel(ty: &Type) -> &Type {
@@ -37,4 +40,20 @@ pub(crate) fn arguments(segment: &PathSegment) -> Vec<&Type> {
             .collect(),
         _ => Vec::new(),
     }
+}
+
+/// Returns whether a path in the type begins with a name that `is_wanted` accepts.
+pub(crate) fn mentions(ty: &Type, is_wanted: impl Fn(&Ident) -> bool) -> bool {
+    struct Search<F>(F, bool);
+
+    impl<F: Fn(&Ident) -> bool> Visit<'_> for Search<F> {
+        fn visit_path(&mut self, path: &Path) {
+            self.1 |= path.segments.first().is_some_and(|it| self.0(&it.ident));
+            visit::visit_path(self, path);
+        }
+    }
+
+    let mut search = Search(is_wanted, false);
+    search.visit_type(ty);
+    search.1
 }

@@ -119,7 +119,7 @@
 // `serve` exists only with a network transport.
 #![cfg_attr(not(any(feature = "iroh", feature = "grpc")), doc = "[`serve`]: setup")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// Lints ignore the macros of `codegen` in all crates but this one. The macros cannot allow lints, because users may forbid them.
+// Lints ignore the exported macros in all crates but this one. The macros cannot allow lints, because users may forbid them.
 #![allow(clippy::needless_pub_self)]
 #![cfg_attr(test, allow(dead_code, unused_imports, unreachable_pub))]
 
@@ -131,8 +131,7 @@ mod platform;
 
 #[doc(hidden)]
 pub mod codegen;
-mod describe;
-mod detail;
+mod macros;
 // Shared with the programs of this workspace. Not part of the public interface.
 #[cfg(feature = "config")]
 #[doc(hidden)]

@@ -306,13 +306,18 @@ impl Status {
     /// Converts the status into the error that the caller receives.
     #[cold]
     pub(crate) fn returned<E: From<Self> + 'static>(self) -> E {
+        self.for_caller::<E>().into()
+    }
+
+    /// Prepares the status for its conversion into the error `E` of a method.
+    pub(crate) fn for_caller<E: 'static>(self) -> Self {
         let mut status = self.of_this_call();
         status.0.wrong_codec = false;
         if status.0.accepted == Accepted::No {
             status.0.accepted = Accepted::NoAndReturned;
         }
         status.0.returned_as = Some(TypeId::of::<E>());
-        status.into()
+        status
     }
 
     /// Treats a refusal as accepted until its origin is confirmed.
@@ -445,35 +450,6 @@ impl StdError for Status {
 impl From<crate::metadata::InvalidMetadata> for Status {
     fn from(error: crate::metadata::InvalidMetadata) -> Self {
         Self::invalid_argument(error.to_string()).with_source(error)
-    }
-}
-
-/// The code depends on the kind of the error: `NOT_FOUND` and `ALREADY_EXISTS` are kept, a connection that failed is `UNAVAILABLE`, a full
-/// disk or quota is `RESOURCE_EXHAUSTED`, and a timeout is `DEADLINE_EXCEEDED`. All others are `INTERNAL`, because they say nothing about the
-/// caller: a server that may not read its own file has not refused the caller. A `Status` inside of the error is returned unchanged.
-impl From<std::io::Error> for Status {
-    fn from(error: std::io::Error) -> Self {
-        use std::io::ErrorKind;
-
-        let error = match error.downcast::<Self>() {
-            Ok(status) => return status,
-            Err(error) => error,
-        };
-        let code = match error.kind() {
-            ErrorKind::NotFound => Code::NotFound,
-            ErrorKind::AlreadyExists => Code::AlreadyExists,
-            ErrorKind::TimedOut => Code::DeadlineExceeded,
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Code::ResourceExhausted,
-            ErrorKind::ConnectionRefused
-            | ErrorKind::ConnectionReset
-            | ErrorKind::ConnectionAborted
-            | ErrorKind::NotConnected
-            | ErrorKind::HostUnreachable
-            | ErrorKind::NetworkUnreachable
-            | ErrorKind::NetworkDown => Code::Unavailable,
-            _ => Code::Internal,
-        };
-        Self::new(code, error.to_string()).with_source(error)
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod chain;
 mod dual;
+mod everyday;
 mod floors;
 mod health;
 mod injected;

@@ -50,6 +50,11 @@ struct Origin {
     hash: String,
 }
 
+/// The type that irpc sends. The struct hides its traits of prost, which blixard-rpc would prefer.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
+pub(crate) struct SerdeMachine(pub pb::Machine);
+
 /// Request and expected response of the method `Start`.
 pub(crate) struct Exchange<M> {
     pub request: M,

@@ -63,6 +63,11 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
         async { Err("the stack carries only bytes".into()) }
     }
 
+    /// Sends the nested message as a plain type of serde, which irpc and tarpc always do.
+    fn start_with_serde(&self) -> impl Future<Output = Outcome<()>> + Send {
+        self.start()
+    }
+
     /// Uploads the payload. Returns the number of bytes that the server has received.
     fn upload(&self, payload: Bytes) -> impl Future<Output = Outcome<u64>> + Send;
 

@@ -76,6 +76,7 @@ impl Call {
         let method = schema.method(&self.method).await?;
         if self.template {
             let transcoder = Transcoder::new(method.input())
+                .expand_cbor(true)
                 .emit_defaults(true)
                 .pretty(!output.is_json());
             return output

@@ -27,11 +27,14 @@ impl Schema {
                 .pool
                 .get_message_by_name(message.full_name())
                 .unwrap_or_else(|| message.clone());
-            let status =
-                match convert(Transcoder::new(current).ignore_unknown(self.ignores_unknown)) {
-                    Ok(converted) => return Ok(converted),
-                    Err(status) => status,
-                };
+            let status = match convert(
+                Transcoder::new(current)
+                    .expand_cbor(true)
+                    .ignore_unknown(self.ignores_unknown),
+            ) {
+                Ok(converted) => return Ok(converted),
+                Err(status) => status,
+            };
             requested += 1;
             match missing_type(&status) {
                 Some(name)

@@ -30,7 +30,9 @@ pub(super) fn salvage(message: &DynamicMessage) -> Value {
 }
 
 fn to_json(message: &DynamicMessage) -> Result<Value, String> {
-    let json = Transcoder::new(message.descriptor()).to_json(message.encode_to_vec().into());
+    let json = Transcoder::new(message.descriptor())
+        .expand_cbor(true)
+        .to_json(message.encode_to_vec().into());
     let json = json.map_err(|status| status.message().to_owned())?;
     serde_json::from_str(&json).map_err(|error| error.to_string())
 }

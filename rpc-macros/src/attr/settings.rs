@@ -19,6 +19,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) prefix: Option<Ident>,
     pub(crate) file_descriptor_set: Option<TokenStream>,
     pub(crate) without_deref: bool,
+    pub(crate) serde: bool,
 }
 
 /// Settings in `#[rpc(..)]` on a method.
@@ -56,6 +57,8 @@ pub(crate) fn service_settings(tokens: TokenStream, errors: &Errors) -> ServiceS
             }
         } else if setting.is("file_descriptor_set") {
             out.file_descriptor_set = setting.expression("pb::FILE_DESCRIPTOR_SET", errors);
+        } else if setting.is("serde") {
+            out.serde = setting.flag(errors);
         } else if setting.is("without_deref") {
             out.without_deref = setting.flag(errors);
         } else if setting.is("crate") {
@@ -169,6 +172,7 @@ const SERVICE_KEYS: &[&str] = &[
     "prefix",
     "file_descriptor_set",
     "without_deref",
+    "serde",
     "crate",
 ];
 

@@ -3,14 +3,15 @@
 use proc_macro2::{Delimiter, Group, Punct, Spacing, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
 use syn::{
-    Attribute, Data, DataStruct, DeriveInput, Field, Fields, Item, Path, Token, Type, parse_quote,
-    punctuated::Punctuated, spanned::Spanned, visit_mut::VisitMut,
+    Attribute, Data, DeriveInput, Field, Fields, Item, Path, Token, Type, parse::Parser as _,
+    parse_quote, punctuated::Punctuated, spanned::Spanned, visit_mut::VisitMut,
 };
 
 use super::{
     errors::Errors,
     expand,
     parse::{self, Conversion},
+    target::{Target, fields},
 };
 use crate::{
     errors::unparsed,
@@ -21,6 +22,11 @@ use crate::{
 /// Expands `#[message]`: returns the item as written, with the derives.
 pub(crate) fn attribute(arguments: &TokenStream, item: TokenStream) -> TokenStream {
     match syn::parse2(item.clone()) {
+        // The runtime repeats the declarations of the standard library's enums.
+        Ok(input) if arguments.to_string() == "declared_elsewhere" => parse::message(&input)
+            .map_or_else(syn::Error::into_compile_error, |it| {
+                expand::value(&it, &TokenStream::new())
+            }),
         Ok(input) => expand(arguments, input),
         Err(error) => {
             if syn::parse2::<Item>(item.clone()).is_ok() {
@@ -80,14 +86,27 @@ fn recovered(item: TokenStream) -> Option<DeriveInput> {
 
 fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
     let mut errors = Errors(None);
-    if !arguments.is_empty() {
+    let mut has_serde = derives_serde(&[attributes_above(), input.attrs.clone()].concat());
+    let settings = syn::meta::parser(|setting| {
+        if setting.path.is_ident("without_serde") {
+            has_serde = true;
+            return Ok(());
+        }
+        // `Runtime` reads the value.
+        let value = setting
+            .path
+            .is_ident("crate")
+            .then(|| setting.value()?.call(Path::parse_mod_style));
+        value
+            .unwrap_or_else(|| Err(setting.error("another setting")))
+            .map(drop)
+    });
+    if settings.parse2(arguments.clone()).is_err() {
         errors.add(
             arguments.span(),
-            "`#[message]` takes no arguments; fields and variants take `#[tag(n)]`, `#[prost]` and `#[unknown]`",
+            "the settings of `#[message]` are `without_serde` and `crate = path`: remove this one; fields and variants take `#[tag(n)]`, `#[prost]` and `#[unknown]`",
         );
     }
-    let attrs = [attributes_above(), input.attrs.clone()].concat();
-    let has_serde = derives_serde(&attrs);
     if !has_serde {
         RefuseSerde(&mut errors).visit_derive_input_mut(&mut input);
     }
@@ -105,13 +124,12 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
         return quote!(#error #input #stub);
     }
     add_repr(&mut input);
-    let ident = &input.ident;
-    let key = is_key(&input).then(|| quote!(impl ::blixard_rpc::codegen::Key for #ident {}));
+    let target = Target::with(&input, &quote!(Self: ::blixard_rpc::codegen::Value));
     let converters = converters(&input);
     let mut attrs = input.attrs.iter();
     let is_deprecated = attrs.any(|attr| attr.path().is_ident("deprecated"));
     let allow = is_deprecated.then(|| quote!(#[allow(deprecated)]));
-    let serde = (!has_serde).then(|| quote!(::blixard_rpc::__serde!(#ident);));
+    let serde = (!has_serde).then(|| quote!(::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(#target);));
     let gated = crate::gated::list(&input);
     let input = with_empty_generics(&input);
     quote! {
@@ -122,7 +140,6 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
         #allow
         const _: () = {
             #serde
-            #key
             #(#converters)*
         };
     }
@@ -142,12 +159,7 @@ fn with_empty_generics(input: &DeriveInput) -> TokenStream {
 
 /// Implements the conversions that consist of two functions, once for each type.
 fn converters(input: &DeriveInput) -> Vec<TokenStream> {
-    let fields: Vec<&Field> = match &input.data {
-        Data::Struct(data) => data.fields.iter().collect(),
-        Data::Enum(data) => data.variants.iter().flat_map(|it| &it.fields).collect(),
-        Data::Union(_) => Vec::new(),
-    };
-    let own = &input.ident;
+    let (own, (parameters, arguments, clause)) = (&input.ident, input.generics.split_for_impl());
     let mut done: Vec<(String, String)> = Vec::new();
     let converter = |field: &Field| {
         let Some(Conversion::Functions { sent, to, from }) =
@@ -171,7 +183,7 @@ fn converters(input: &DeriveInput) -> Vec<TokenStream> {
         done.push((key, functions));
         Some(quote! {
             #(#cfgs)*
-            impl ::blixard_rpc::codegen::convert::Convert<#ty> for #own {
+            impl #parameters ::blixard_rpc::codegen::convert::Convert<#ty> for #own #arguments #clause {
                 type Sent = #sent;
                 fn to(value: &#ty) -> #sent {
                     #to(value)
@@ -182,7 +194,10 @@ fn converters(input: &DeriveInput) -> Vec<TokenStream> {
             }
         })
     };
-    fields.into_iter().filter_map(converter).collect()
+    fields(&input.data)
+        .into_iter()
+        .filter_map(converter)
+        .collect()
 }
 
 /// Returns `T` of `Option<T>` and `Vec<T>`, and other types unchanged.
@@ -191,43 +206,6 @@ fn inner(ty: &Type) -> &Type {
     let element = container.and_then(|it| arguments(it).first().copied());
     element.unwrap_or(ty)
 }
-
-/// Returns whether the item is a struct around one value that can be the key of a map.
-fn is_key(input: &DeriveInput) -> bool {
-    let Data::Struct(DataStruct {
-        fields: Fields::Unnamed(fields),
-        ..
-    }) = &input.data
-    else {
-        return false;
-    };
-    let inner = fields.unnamed.first().map(|field| &field.ty);
-    inner.is_some_and(|inner| KEYS.iter().any(|key| named(inner, key).is_some()))
-}
-
-/// Types with which `codegen::Key` is implemented.
-const KEYS: [&str; 20] = [
-    "bool",
-    "i8",
-    "i16",
-    "i32",
-    "i64",
-    "isize",
-    "u16",
-    "u32",
-    "u64",
-    "usize",
-    "char",
-    "String",
-    "Uuid",
-    "IpAddr",
-    "Ipv4Addr",
-    "Ipv6Addr",
-    "SocketAddr",
-    "SocketAddrV4",
-    "SocketAddrV6",
-    "EndpointId",
-];
 
 /// Returns whether the attributes derive a trait of serde.
 fn derives_serde(attrs: &[Attribute]) -> bool {
@@ -273,7 +251,8 @@ fn add_repr(input: &mut DeriveInput) {
         .variants
         .iter()
         .any(|variant| variant.discriminant.is_some());
-    if numbered && !input.attrs.iter().any(|attr| attr.path().is_ident("repr")) {
+    let has_data = data.variants.iter().any(|it| it.fields != Fields::Unit);
+    if numbered && has_data && !input.attrs.iter().any(|attr| attr.path().is_ident("repr")) {
         input.attrs.push(parse_quote!(#[repr(i32)]));
     }
 }

@@ -2,7 +2,7 @@
 
 use proc_macro2::{Literal, TokenStream};
 use quote::{ToTokens, quote};
-use syn::{DeriveInput, Ident, Type};
+use syn::{DeriveInput, Ident};
 
 use super::{
     model::{Field, Kind, Message, Number, Payload, Reserved, Variant, name, snake, value_name},
@@ -10,56 +10,70 @@ use super::{
     paths::{field_function, trait_function},
     record::record,
     serial::serial,
+    target::Target,
 };
 
 /// Generates the complete expansion of the derive.
 pub(super) fn expand(message: &Message) -> TokenStream {
+    let target = &message.target;
+    let whole = match &message.kind {
+        Kind::Struct(_) | Kind::Oneof { .. } => quote!(__message),
+        Kind::Enum { .. } | Kind::Newtype { .. } => quote!(__single),
+    };
+    value(message, &quote!(::blixard_rpc::#whole!(#target);))
+}
+
+/// Generates the code that makes the type a value in other messages, followed by `more`.
+pub(super) fn value(message: &Message, more: &TokenStream) -> TokenStream {
     let expanded = match &message.kind {
         Kind::Struct(fields) => expand_struct(message, fields),
         Kind::Oneof { variants, unknown } => expand_oneof(message, variants, unknown.as_ref()),
-        Kind::Enum { numbers, unknown } => expand_enum(message, numbers, unknown),
-        Kind::Newtype { ty, is_container } => expand_newtype(message, ty, *is_container),
+        Kind::Enum { numbers, unknown } => expand_enum(message, numbers, unknown.as_ref()),
+        Kind::Newtype { ty, is_list } => {
+            let arguments = message.target.around(&quote!(, #ty, #is_list));
+            quote!(::blixard_rpc::__newtype!(#arguments);)
+        }
     };
     // Deprecated fields and variants are still sent.
     let allow = message
         .has_deprecated()
         .then(|| quote!(#[allow(deprecated)]));
-    quote!(#allow #expanded)
+    quote! {
+        #allow
+        const _: () = {
+            use ::blixard_rpc::codegen as __rpc;
+            #expanded
+            #more
+        };
+    }
 }
 
 /// Generates stubs after a mistake, so that code that uses the type has no follow-up errors.
 pub(super) fn stub(input: &DeriveInput) -> TokenStream {
-    if input.generics.params.is_empty() {
-        let ident = &input.ident;
-        quote!(::blixard_rpc::__message_stub!(#ident);)
-    } else {
-        TokenStream::new()
-    }
+    let target = Target::with(input, &TokenStream::new());
+    quote!(::blixard_rpc::__message_stub!(#target);)
 }
 
 fn expand_struct(message: &Message, fields: &[Field]) -> TokenStream {
-    let ident = &message.ident;
+    let target = &message.target;
     let info = info(message, {
         let fields = field_infos(fields);
         quote!(Message(&[#fields]))
     });
-    let (record, notes) = (record(ident, None, fields), notes(message));
+    let (record, notes) = (record(message, None, fields), notes(message));
     let is_unit = message
         .is_unit
         .then(|| quote! { const IS_UNIT: bool = true; });
+    let head = target.implement(quote!(__rpc::Struct));
     quote! {
-        const _: () = {
-            use ::blixard_rpc::codegen as __rpc;
+        #head {
+            const INFO: &'static __rpc::TypeInfo = #info;
+            #notes
+            #is_unit
+        }
 
-            impl __rpc::Struct for #ident {
-                const INFO: &'static __rpc::TypeInfo = #info;
-                #notes
-                #is_unit
-            }
-
-            #record
-            ::blixard_rpc::__message!(#ident);
-        };
+        #record
+        ::blixard_rpc::__nested!(#target);
     }
 }
 
@@ -68,8 +82,7 @@ fn expand_oneof(
     variants: &[Variant],
     unknown: Option<&(Ident, usize)>,
 ) -> TokenStream {
-    let ident = &message.ident;
-    let type_name = name(ident);
+    let (target, type_name) = (&message.target, name(&message.ident));
     let info = info(message, {
         let mut names = ["kind", "variant"]
             .map(str::to_owned)
@@ -83,116 +96,112 @@ fn expand_oneof(
         };
         quote!(Oneof { name: #oneof, variants: &[#(#infos),*], unknown: #unknown })
     });
-    let puts = variants.iter().map(|variant| {
-        let path = variant_path(variant);
-        let tag = Literal::u32_unsuffixed(variant.tag);
-        match &variant.payload {
-            Payload::Unit => quote!(#path => <() as __rpc::Value>::put_always(&(), #tag, out),),
-            Payload::Value { ty, prost } => {
-                let put = if *prost {
-                    trait_function(ty, &quote!(prost_field::ProstField<_>), "put")
-                } else {
-                    trait_function(ty, &quote!(Value), "put_always")
-                };
-                quote!(#path(f0) => #put(f0, #tag, out),)
-            }
-            Payload::Fields { .. } => {
-                quote!(#path { .. } => __rpc::put_nested(#tag, out, |out| __rpc::record::put::<#tag, _>(self, out)),)
-            }
-        }
-    });
+    let puts = variants.iter().map(put_variant);
     let put_unknown = unknown.map(|(unknown, _)| quote!(Self::#unknown => {}));
-    let takes = variants.iter().map(|variant| {
-        let path = variant_path(variant);
-        let tag = Literal::u32_unsuffixed(variant.tag);
-        let field = snake(&variant.ident);
-        let within = quote!(.map_err(|error| error.within(#type_name, #field))?);
-        let body = match &variant.payload {
-            Payload::Unit => quote! {
-                <() as __rpc::Value>::take_checked(&mut __rpc::Option::None, wire, input)#within;
-                slot = __rpc::Option::Some(#path);
-            },
-            Payload::Value { ty, prost } => {
-                let take = if *prost {
-                    trait_function(ty, &quote!(prost_field::ProstField<_>), "take")
-                } else {
-                    trait_function(ty, &quote!(Value), "take_checked")
-                };
-                quote! {
-                    let mut f0 = match slot.take() {
-                        __rpc::Option::Some(#path(f0)) => __rpc::Option::Some(f0),
-                        _ => __rpc::Option::None,
-                    };
-                    #take(&mut f0, wire, input)#within;
-                    slot = f0.map(#path);
-                }
-            }
-            Payload::Fields { .. } => {
-                quote! {
-                    let old = slot.take();
-                    slot = __rpc::Option::Some(input.message(wire, |input| __rpc::record::take::<#tag, _>(old, input))#within);
-                }
-            }
-        };
-        quote!(#tag => { #body })
-    });
+    let takes = variants.iter().map(take_variant);
     let records = variants.iter().filter_map(|it| match &it.payload {
-        Payload::Fields { fields, .. } => Some(record(ident, Some((it.tag, &it.ident)), fields)),
+        Payload::Fields { fields, .. } => Some(record(message, Some((it.tag, &it.ident)), fields)),
         _ => None,
     });
     let none = match unknown {
         Some((unknown, _)) => quote!(__rpc::Result::Ok(Self::#unknown)),
-        None => {
-            quote!(__rpc::Result::Err(__rpc::DecodeError::unset(#type_name)))
-        }
+        None => quote!(__rpc::Result::Err(__rpc::DecodeError::unset(#type_name))),
     };
     let (serial, notes) = (serial(message), notes(message));
+    let [fields, choice] =
+        [quote!(__rpc::Fields), quote!(__rpc::Choice)].map(|it| target.implement(it));
     quote! {
-        const _: () = {
-            use ::blixard_rpc::codegen as __rpc;
+        #fields {
+            const INFO: &'static __rpc::TypeInfo = #info;
+            #notes
 
-            impl __rpc::Fields for #ident {
-                const INFO: &'static __rpc::TypeInfo = #info;
-                #notes
-
-                fn put_fields(&self, out: &mut __rpc::BytesMut) {
-                    match self {
-                        #(#puts)*
-                        #put_unknown
-                    }
-                }
-
-                fn take_fields(
-                    old: __rpc::Option<Self>,
-                    input: &mut __rpc::Input<'_>,
-                ) -> __rpc::Result<Self, __rpc::DecodeError> {
-                    let mut slot = old;
-                    while let __rpc::Option::Some((tag, wire)) = input.key()? {
-                        match tag {
-                            #(#takes)*
-                            _ => input.skip(tag, wire)?,
-                        }
-                    }
-                    match slot {
-                        __rpc::Option::Some(value) => __rpc::Result::Ok(value),
-                        __rpc::Option::None => #none,
-                    }
+            fn put_fields(&self, out: &mut __rpc::BytesMut) {
+                match self {
+                    #(#puts)*
+                    #put_unknown
                 }
             }
 
-            #(#records)*
-            #serial
-            ::blixard_rpc::__message!(#ident);
-        };
+            fn take_fields(input: &mut __rpc::Input<'_>) -> __rpc::Result<Self, __rpc::DecodeError> {
+                match __rpc::proto::take_choice(input)? {
+                    __rpc::Some(value) => __rpc::Result::Ok(value),
+                    __rpc::None => #none,
+                }
+            }
+
+            #[inline]
+            fn merge_fields(&mut self, input: &mut __rpc::Input<'_>) -> __rpc::Result<(), __rpc::DecodeError> {
+                __rpc::proto::merge_choice(self, input)
+            }
+        }
+
+        #choice {
+            fn take_variant(
+                old: __rpc::Option<&mut Self>,
+                tag: __rpc::u32,
+                wire: __rpc::WireType,
+                input: &mut __rpc::Input<'_>,
+            ) -> __rpc::Result<__rpc::Option<Self>, __rpc::DecodeError> {
+                let field;
+                let taken = match tag {
+                    #(#takes)*
+                    _ => return __rpc::proto::unchanged(input.skip(tag, wire)),
+                };
+                taken.map_err(|error| error.within(#type_name, field))
+            }
+        }
+
+        #(#records)*
+        #serial
+        ::blixard_rpc::__nested!(#target);
     }
+}
+
+/// Generates the arm that writes a variant in protobuf.
+fn put_variant(variant: &Variant) -> TokenStream {
+    let (path, tag) = (variant_path(variant), Literal::u32_unsuffixed(variant.tag));
+    match &variant.payload {
+        Payload::Unit => quote!(#path => <() as __rpc::Value>::put_always(&(), #tag, out),),
+        Payload::Value { ty, by } => {
+            let put = trait_function(ty, by, "emit_field");
+            quote!(#path(f0) => #put(f0, #tag, out),)
+        }
+        Payload::Fields { .. } => {
+            quote!(#path { .. } => __rpc::put_nested(#tag, out, |out| __rpc::record::put::<#tag, _>(self, out)),)
+        }
+    }
+}
+
+/// Generates the arm that reads a variant in protobuf.
+fn take_variant(variant: &Variant) -> TokenStream {
+    let (path, tag) = (variant_path(variant), Literal::u32_unsuffixed(variant.tag));
+    let taken = match &variant.payload {
+        Payload::Unit => {
+            quote!(<() as __rpc::Value>::take_as_field(wire, input).map(|()| __rpc::Some(#path)))
+        }
+        Payload::Value { ty, by } => {
+            let [take, merge] = ["take_field", "merge_field"].map(|it| trait_function(ty, by, it));
+            quote! {
+                match old {
+                    __rpc::Some(#path(f0)) => __rpc::proto::unchanged(#merge(f0, wire, input)),
+                    _ => #take(wire, input).map(|f0| __rpc::Some(#path(f0))),
+                }
+            }
+        }
+        Payload::Fields { .. } => quote! {
+            __rpc::record::take_variant::<#tag, _>(match old { __rpc::Some(#path { .. }) => old, _ => __rpc::None }, wire, input)
+        },
+    };
+    let field = snake(&variant.ident);
+    quote!(#tag => { field = #field; #taken })
 }
 
 fn expand_enum(
     message: &Message,
     numbers: &[Number],
-    (unknown, place): &(Ident, usize),
+    unknown: Option<&(Ident, usize)>,
 ) -> TokenStream {
-    let ident = &message.ident;
+    let target = &message.target;
     let info = info(message, {
         let infos = numbers.iter().map(|number| {
             let name = value_name(&message.proto_name, message.within.is_some(), &number.ident);
@@ -201,6 +210,7 @@ fn expand_enum(
             let number = Literal::i32_unsuffixed(number.number);
             quote!(__rpc::NumberInfo::new(#name, #docs, #number) #deprecated)
         });
+        let place = unknown.map_or(numbers.len() + 1, |it| it.1);
         quote!(Enum { numbers: &[#(#infos),*], unknown: #place })
     });
     let variants: Vec<_> = numbers.iter().map(|number| &number.ident).collect();
@@ -208,42 +218,37 @@ fn expand_enum(
         .iter()
         .map(|number| Literal::i32_unsuffixed(number.number))
         .collect();
+    let (kept, other) = match unknown {
+        Some((unknown, _)) => (
+            quote!(Self::#unknown(number) => *number,),
+            quote!(__rpc::Some(Self::#unknown(number))),
+        ),
+        None => (quote!(), quote!(__rpc::None)),
+    };
     let (serial, notes) = (serial(message), notes(message));
+    let head = target.implement(quote!(__rpc::Numbered));
     quote! {
-        const _: () = {
-            use ::blixard_rpc::codegen as __rpc;
+        #head {
+            const INFO: &'static __rpc::TypeInfo = #info;
+            #notes
 
-            impl __rpc::Numbered for #ident {
-                const INFO: &'static __rpc::TypeInfo = #info;
-                #notes
-
-                fn number(&self) -> i32 {
-                    match self {
-                        #(Self::#variants => #values,)*
-                        Self::#unknown(number) => *number,
-                    }
-                }
-
-                fn from_number(number: i32) -> Self {
-                    match number {
-                        #(#values => Self::#variants,)*
-                        number => Self::#unknown(number),
-                    }
+            fn number(&self) -> i32 {
+                match self {
+                    #(Self::#variants => #values,)*
+                    #kept
                 }
             }
 
-            #serial
-            ::blixard_rpc::__enumeration!(#ident);
-        };
-    }
-}
+            fn from_number(number: i32) -> __rpc::Option<Self> {
+                match number {
+                    #(#values => __rpc::Some(Self::#variants),)*
+                    _ => #other,
+                }
+            }
+        }
 
-fn expand_newtype(message: &Message, ty: &Type, is_container: bool) -> TokenStream {
-    let ident = &message.ident;
-    if is_container {
-        quote!(::blixard_rpc::__field!(#ident, #ty);)
-    } else {
-        quote!(::blixard_rpc::__newtype!(#ident, #ty);)
+        #serial
+        ::blixard_rpc::__enumeration!(#target);
     }
 }
 
@@ -295,14 +300,9 @@ fn variant_info(variant: &Variant) -> TokenStream {
     let tag = Literal::u32_unsuffixed(variant.tag);
     let payload = match &variant.payload {
         Payload::Unit => quote!(Value(<() as __rpc::Value>::value_type)),
-        Payload::Value { ty, prost } => {
-            let by = if *prost {
-                quote!(prost_field::ProstValue<_>)
-            } else {
-                quote!(Value)
-            };
-            let value_type = trait_function(ty, &by, "value_type");
-            quote!(Value(#value_type))
+        Payload::Value { ty, by } => {
+            let field_type = trait_function(ty, by, "field_type");
+            quote!(Value(|schema| #field_type(schema).value()))
         }
         Payload::Fields { fields, .. } => {
             let fields = field_infos(fields);

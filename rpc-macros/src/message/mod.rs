@@ -9,6 +9,7 @@ mod parse;
 mod paths;
 mod record;
 mod serial;
+mod target;
 
 pub(crate) use attribute::attribute;
 

@@ -1,11 +1,16 @@
 //! Model of a valid message. The model cannot represent invalid input.
 
 use proc_macro2::TokenStream;
-use syn::{Ident, Path, Type};
+use syn::{Ident, Member, Path, Type};
+
+use super::target::Target;
 
 /// Struct or enum with `#[message]`.
 pub(super) struct Message {
     pub(super) ident: Ident,
+    pub(super) target: Target,
+    /// Whether a client writes the fields from borrowed arguments.
+    pub(super) is_lent: bool,
     /// Name in protobuf.
     pub(super) proto_name: String,
     pub(super) docs: String,
@@ -64,20 +69,24 @@ pub(super) enum Kind {
     /// Struct around one value, which is sent like the value.
     Newtype {
         ty: Box<Type>,
-        /// Whether the type is a list, a map or an `Option`, which cannot be nested in another one.
-        is_container: bool,
+        /// Whether the type is written as a list or a set.
+        is_list: bool,
     },
     /// Enum without data.
     Enum {
         numbers: Vec<Number>,
         /// Variant that keeps unknown numbers, and its position among all variants.
-        unknown: (Ident, usize),
+        unknown: Option<(Ident, usize)>,
     },
 }
 
 /// Field of a struct or of a variant.
 pub(super) struct Field {
+    /// Name in the schema, such as `field0` in a tuple.
     pub(super) ident: Ident,
+    pub(super) member: Member,
+    /// Type behind the reference, if the argument is a borrowed slice.
+    pub(super) borrowed: Option<TokenStream>,
     pub(super) docs: String,
     pub(super) tag: u32,
     /// Whether the source states the tag.
@@ -106,7 +115,8 @@ pub(super) enum Payload {
     Unit,
     Value {
         ty: Box<Type>,
-        prost: bool,
+        /// Trait that sends the value, below the runtime's module.
+        by: TokenStream,
     },
     Fields {
         fields: Vec<Field>,
@@ -122,6 +132,18 @@ pub(super) struct Number {
     /// Whether the source states the number.
     pub(super) is_chosen: bool,
     pub(super) deprecated: bool,
+}
+
+/// Returns whether the fields have no names in Rust.
+pub(super) fn is_tuple(fields: &[Field]) -> bool {
+    fields
+        .iter()
+        .any(|it| matches!(it.member, Member::Unnamed(_)))
+}
+
+/// Returns the trait that sends the only value of a variant, unless an attribute names another.
+pub(super) fn present() -> TokenStream {
+    quote::quote!(Sendable<{ __rpc::PRESENT }>)
 }
 
 /// Returns the name in protobuf: the Rust name without `r#`.

@@ -4,13 +4,13 @@ use proc_macro2::{Literal, TokenStream};
 use quote::quote;
 use syn::Ident;
 
-use super::model::{Field, Kind, Message, Payload, name, snake};
+use super::model::{Field, Kind, Message, Payload, is_tuple, name, snake};
 
 /// Generates the constant `NOTES`, unless the type has none.
 pub(super) fn notes(message: &Message) -> Option<TokenStream> {
     let mut notes = Notes {
         message,
-        all: Vec::new(),
+        all: Vec::from_iter(message.target.is_generic().then(|| quote!(Generic))),
     };
     match &message.kind {
         Kind::Struct(fields) => notes.fields(0, None, fields),
@@ -50,6 +50,8 @@ impl Notes<'_> {
             .map(|it| (&it.ident, it.tag as i32, it.is_chosen));
         self.add(tag, variant, members.collect(), name);
         let tag = Literal::u32_unsuffixed(tag);
+        self.all
+            .extend(is_tuple(fields).then(|| quote!(Tuple(#tag))));
         let unsent = fields
             .iter()
             .filter(|it| !it.is_sent)

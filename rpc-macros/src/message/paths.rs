@@ -10,8 +10,8 @@ use crate::span::at;
 /// Generates a pattern that binds the fields of a struct or variant to `f0`, `f1` and so on. These names cannot conflict with names of
 /// fields.
 pub(super) fn pattern(path: &TokenStream, fields: &[&Field], unsent: &[&Field]) -> TokenStream {
-    let unsent = unsent.iter().map(|field| &field.ident);
-    let idents = fields.iter().map(|field| &field.ident);
+    let unsent = unsent.iter().map(|field| &field.member);
+    let idents = fields.iter().map(|field| &field.member);
     let slots = slots(fields);
     quote!(#path { #(#unsent: _,)* #(#idents: #slots),* })
 }

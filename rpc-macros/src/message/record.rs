@@ -5,37 +5,51 @@ use quote::{quote, quote_spanned};
 use syn::{Ident, Index, spanned::Spanned};
 
 use super::{
-    model::{Field, name},
+    model::{Field, Message, is_tuple, name},
     paths::{field_function, pattern, slots},
 };
 
-/// Generates the implementation of `Record` for the struct `ident`, or for its variant with the given tag and name.
+/// Generates the implementation of `Record` for a struct, or for its variant with the given tag and name.
 pub(super) fn record(
-    ident: &Ident,
+    message: &Message,
     variant: Option<(u32, &Ident)>,
     fields: &[Field],
 ) -> TokenStream {
+    let is_tuple = is_tuple(fields).then(|| quote! { const IS_TUPLE: __rpc::bool = true; });
     let (fields, unsent): (Vec<_>, Vec<_>) = fields.iter().partition(|it| it.is_sent);
     let (fields, unsent) = (&fields[..], &unsent[..]);
     let (number, path) = match variant {
         Some((tag, variant)) => (tag, quote!(Self::#variant)),
         None => (0, quote!(Self)),
     };
-    let (number, type_name) = (Literal::u32_unsuffixed(number), name(ident));
+    let (number, type_name) = (Literal::u32_unsuffixed(number), name(&message.ident));
     let names = fields.iter().map(|it| name(&it.ident));
     let tags = fields.iter().copied().map(tag);
-    let emit = if variant.is_some() {
-        let (pattern, slots) = (pattern(&path, fields, unsent), slots(fields));
-        let emit = emit(fields, slots.iter().map(|it| quote!(#it)));
+    let (pattern, slots) = (pattern(&path, fields, unsent), slots(fields));
+    let members = || fields.iter().map(|it| &it.member);
+    let (emit, merge) = if variant.is_some() {
+        let values = || slots.iter().map(|it| quote!(#it));
         // `Some` keeps the pattern refutable if the enum has only one variant.
-        quote!(if let __rpc::Some(#pattern) = __rpc::Some(self) { #emit })
+        let within = |code| quote!(if let __rpc::Some(#pattern) = __rpc::Some(self) { #code });
+        (
+            within(emit(fields, values(), false)),
+            within(merge(fields, values())),
+        )
     } else {
-        let idents = fields.iter().map(|it| &it.ident);
-        emit(fields, idents.map(|it| quote!(&self.#it)))
+        (
+            emit(fields, members().map(|it| quote!(&self.#it)), false),
+            merge(fields, members().map(|it| quote!(&mut self.#it))),
+        )
     };
     let assemble = assemble(&path, fields, unsent);
+    let head = message
+        .target
+        .implement(quote!(__rpc::record::Record<#number>));
+    let lend = message.is_lent.then(|| lend(&message.ident, fields));
     quote! {
-        impl __rpc::record::Record<#number> for #ident {
+        #lend
+        #head {
+            #is_tuple
             const LAYOUT: &'static __rpc::record::Layout = &__rpc::record::Layout {
                 name: #type_name,
                 fields: &[#(#names),*],
@@ -48,18 +62,64 @@ pub(super) fn record(
 
             #[inline]
             fn assemble<'de, __S: __rpc::record::Source<'de>>(
-                __old: __rpc::Option<Self>,
                 __source: &mut __S,
             ) -> __rpc::Result<Self, __S::Error> {
                 #assemble
+            }
+
+            #[inline]
+            fn merge(
+                &mut self,
+                __tag: __rpc::u32,
+                __wire: __rpc::WireType,
+                __input: &mut __rpc::Input<'_>,
+            ) -> __rpc::Result<(), __rpc::DecodeError> {
+                #merge
+                __input.skip(__tag, __wire)
             }
         }
     }
 }
 
-fn emit(fields: &[&Field], values: impl Iterator<Item = TokenStream>) -> TokenStream {
+/// Generates the function with which a client writes a request from references to its arguments.
+fn lend(ident: &Ident, fields: &[&Field]) -> TokenStream {
+    let types = fields
+        .iter()
+        .map(|Field { ty, borrowed, .. }| borrowed.clone().unwrap_or_else(|| quote!(#ty)));
+    let places = (0..fields.len()).map(Index::from);
+    let emit = emit(fields, places.map(|it| quote!(__values.#it)), true);
+    quote! {
+        impl #ident {
+            fn __lend<__S: __rpc::record::Sink>(__values: (#(&#types,)*), __sink: &mut __S) {
+                #emit
+            }
+        }
+    }
+}
+
+fn merge(fields: &[&Field], values: impl Iterator<Item = TokenStream>) -> TokenStream {
+    let tags = fields.iter().copied().map(tag);
+    let merges = fields.iter().map(|it| field_function(it, "merge_field"));
+    quote! {
+        match __tag {
+            #(#tags => return #merges(#values, __wire, __input),)*
+            _ => {}
+        }
+    }
+}
+
+fn emit(
+    fields: &[&Field],
+    values: impl Iterator<Item = TokenStream>,
+    is_lent: bool,
+) -> TokenStream {
     let calls = fields.iter().zip(values).map(|(field, value)| {
-        let (emit, tag) = (field_function(field, "emit_field"), tag(field));
+        let function = if is_lent && field.borrowed.is_some() {
+            "emit_borrowed"
+        } else {
+            "emit_field"
+        };
+        let (emit, tag) = (field_function(field, function), tag(field));
         (field.tag, quote!(#emit(#value, #tag, __sink);))
     });
     let mut calls: Vec<_> = calls.collect();
@@ -69,18 +129,17 @@ fn emit(fields: &[&Field], values: impl Iterator<Item = TokenStream>) -> TokenSt
     }
     calls.sort_by_key(|it| it.0);
     let sorted = calls.iter().map(|it| &it.1);
-    quote!(if __S::BY_TAG { #(#sorted)* } else { #declared })
+    quote!(if __S::is_by_tag(__sink) { #(#sorted)* } else { #declared })
 }
 
 fn assemble(path: &TokenStream, fields: &[&Field], unsent: &[&Field]) -> TokenStream {
-    let idents: Vec<_> = fields.iter().map(|it| &it.ident).collect();
+    let idents: Vec<_> = fields.iter().map(|it| &it.member).collect();
     let places: Vec<_> = (0..fields.len()).map(Index::from).collect();
     let tags = fields.iter().copied().map(tag);
     let reads = fields.iter().map(|it| field_function(it, "read_field"));
     let completes = fields.iter().map(|it| field_function(it, "complete_field"));
-    let (pattern, slots) = (pattern(path, fields, unsent), slots(fields));
-    let defaults = unsent.iter().map(|Field { ident, ty, .. }| {
-        quote_spanned!(ty.span()=> #ident: <#ty as ::core::default::Default>::default())
+    let defaults = unsent.iter().map(|Field { member, ty, .. }| {
+        quote_spanned!(ty.span()=> #member: <#ty as ::core::default::Default>::default())
     });
     let values = idents.iter().zip(&places);
     let values = values
@@ -88,14 +147,7 @@ fn assemble(path: &TokenStream, fields: &[&Field], unsent: &[&Field]) -> TokenSt
         .chain(defaults);
     let none = fields.iter().map(|_| quote!(__rpc::None));
     // One variable for all slots, because each variable adds a scope and its own code for unwinding.
-    let declare = (!fields.is_empty()).then(|| {
-        quote! {
-            let mut __slots = match __old {
-                __rpc::Some(#pattern) => (#(__rpc::Some(#slots),)*),
-                _ => (#(#none,)*),
-            };
-        }
-    });
+    let declare = (!fields.is_empty()).then(|| quote!(let mut __slots = (#(#none,)*);));
     quote! {
         #declare
         if __S::HAS_KEYS {

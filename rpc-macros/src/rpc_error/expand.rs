@@ -2,12 +2,13 @@
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
-use syn::{Data, DeriveInput, Ident, ext::IdentExt};
+use syn::{Data, DeriveInput, Ident, Member, ext::IdentExt};
 
 use super::{
-    model::{Field, Payload, RpcError, Variant},
+    model::{Field, RpcError, Variant},
     parse,
 };
+use crate::way;
 
 /// Generates the complete expansion of `#[derive(RpcError)]`. `gated` names the members with `#[cfg]`.
 pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
@@ -17,23 +18,34 @@ pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenS
         ..
     } = error;
     let display = error.has_display.then(|| display(error));
-    let conversions = if error.variants.is_empty() {
-        quote! {
+    let (conversions, from_status) = if error.variants.is_empty() {
+        let to_status = quote! {
             impl ::core::convert::From<#ident> for __rpc::Status {
                 fn from(error: #ident) -> Self {
                     let #ident::#other_statuses(status) = error;
-                    status
+                    __rpc::Into::into(status)
                 }
             }
+        };
+        (
+            to_status,
+            quote!(Self::#other_statuses(__rpc::Into::into(status))),
+        )
+    } else {
+        (
+            conversions(error, gated),
+            quote!(__rpc::Detailed::from_status(status)),
+        )
+    };
+    let from_status = (!error.has_from).then(|| {
+        quote! {
             impl ::core::convert::From<__rpc::Status> for #ident {
                 fn from(status: __rpc::Status) -> Self {
-                    Self::#other_statuses(status)
+                    #from_status
                 }
             }
         }
-    } else {
-        conversions(error, gated)
-    };
+    });
     // Deprecated variants are still sent.
     let deprecated = error.variants.iter().any(|variant| {
         let mut attrs = variant.attrs.iter();
@@ -45,6 +57,7 @@ pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenS
         const _: () = {
             use ::blixard_rpc::codegen as __rpc;
             #conversions
+            #from_status
             #display
         };
     }
@@ -65,7 +78,7 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
     let detail = format_ident!("__{proto_name}");
     // A missing `Display` is reported at the name of the enum.
     let here = Span::call_site().located_at(ident.span());
-    let text = quote_spanned!(here=> __rpc::text(&error));
+    let text = quote_spanned!(here=> <#ident as ::std::string::ToString>::to_string(&error));
     let declared = variants.iter().map(|variant| {
         let Variant { attrs, ident, .. } = variant;
         // The code is part of the status and not of the detail, so the doc comment of the variant names the code. An empty line separates this
@@ -73,17 +86,15 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
         let separator = attrs.iter().any(|attr| attr.path().is_ident("doc"));
         let separator = separator.then(|| quote!(#[doc = ""]));
         let code = format!(" With the code `{}`.", screaming(&variant.code));
-        let payload = match &variant.payload {
-            // The braces make each variant one with data. `#[message]` would turn an enum without data into numbers.
-            Payload::Nothing => quote!({}),
-            Payload::Value { attrs, ty } => quote!((#(#attrs)* #ty)),
-            Payload::Fields(fields) => {
-                let fields = fields
-                    .iter()
-                    .map(|Field { attrs, ident, ty }| quote!(#(#attrs)* #ident: #ty));
-                quote!({ #(#fields),* })
-            }
-        };
+        let fields = variant
+            .fields
+            .iter()
+            .map(|Field { attrs, member, ty }| match member {
+                Member::Named(name) => quote!(#(#attrs)* #name: #ty),
+                Member::Unnamed(_) => quote!(#(#attrs)* #ty),
+            });
+        // The braces make each variant one with data. `#[message]` would turn an enum without data into numbers.
+        let payload = delimited(variant, fields);
         quote!(#(#attrs)* #separator #[doc = #code] #ident #payload)
     });
     let to_detail = variants.iter().map(|variant| {
@@ -93,16 +104,25 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             code,
             ..
         } = variant;
-        let (from, to) = (enum_data(variant), detail_data(variant));
-        quote!(#(#cfgs)* #ident::#name #from => (__rpc::Code::#code, #detail::#name #to))
+        let data = data(variant, Span::call_site());
+        // A cause that cannot be sent stays here, and the caller receives the code and the text.
+        let local = variant.cause.as_ref().map(|cause| {
+            let is_sent = way::is(cause, "VALUE");
+            quote! {
+                #(#cfgs)* #ident::#name { .. } if !{ use __rpc::Otherwise as _; #is_sent } => {
+                    return Self::new(__rpc::Code::#code, text).with_source(error);
+                }
+            }
+        });
+        quote!(#local #(#cfgs)* #ident::#name #data => (__rpc::Code::#code, #detail::#name #data))
     });
     let from_detail = variants.iter().map(|variant| {
         let Variant {
             cfgs, ident: name, code, ..
         } = variant;
-        let (from, to) = (detail_data(variant), enum_data(variant));
+        let data = data(variant, Span::call_site());
         // A status with another code comes from another enum with the same name.
-        quote!(#(#cfgs)* (__rpc::Code::#code, __rpc::Option::Some(#detail::#name #from)) => Self::#name #to)
+        quote!(#(#cfgs)* (__rpc::Code::#code, __rpc::Option::Some(#detail::#name #data)) => Self::#name #data)
     });
     let described = variants.iter().map(
         |Variant {
@@ -133,23 +153,21 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             fn describe(schema: &mut __rpc::Schema) -> __rpc::String {
                 <#detail as __rpc::Message>::describe(schema)
             }
+            fn from_status(status: __rpc::Status) -> Self {
+                match (status.code(), __rpc::sent_variant::<Self, #detail>(&status)) {
+                    #(#from_detail,)*
+                    _ => Self::#other_statuses(__rpc::Into::into(status)),
+                }
+            }
         }
         impl ::core::convert::From<#ident> for __rpc::Status {
             fn from(error: #ident) -> Self {
                 let text = #text;
                 let (code, detail) = match error {
                     #(#to_detail,)*
-                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(status),
+                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(__rpc::Into::into(status)),
                 };
                 __rpc::with_variant(Self::new(code, text), &detail)
-            }
-        }
-        impl ::core::convert::From<__rpc::Status> for #ident {
-            fn from(status: __rpc::Status) -> Self {
-                match (status.code(), __rpc::sent_variant::<Self, #detail>(&status)) {
-                    #(#from_detail,)*
-                    _ => Self::#other_statuses(status),
-                }
             }
         }
     }
@@ -167,27 +185,33 @@ fn screaming(code: &Ident) -> String {
     out
 }
 
-/// Generates the data of a variant of the user's enum. The tokens are valid as a pattern and as an expression.
-fn enum_data(variant: &Variant) -> TokenStream {
-    match &variant.payload {
-        Payload::Nothing => quote!(),
-        Payload::Value { .. } => quote!((value)),
-        Payload::Fields(fields) => names(fields),
+/// Generates the data of a variant, for the user's enum and for the detail. The tokens are valid as a pattern and as an expression.
+fn data(variant: &Variant, span: Span) -> TokenStream {
+    delimited(variant, variables(variant, span).map(|it| quote!(#it)))
+}
+
+/// Returns the names that [`data`] binds. Those of unnamed fields are visible at `span`.
+fn variables(variant: &Variant, span: Span) -> impl Iterator<Item = Ident> {
+    variant.fields.iter().map(move |field| match &field.member {
+        Member::Named(name) => name.clone(),
+        Member::Unnamed(it) if it.index == 0 => Ident::new("value", span),
+        Member::Unnamed(it) => format_ident!("value{}", it.index, span = span),
+    })
+}
+
+fn delimited(variant: &Variant, fields: impl Iterator<Item = TokenStream>) -> TokenStream {
+    if is_tuple(variant) {
+        quote!((#(#fields),*))
+    } else {
+        quote!({ #(#fields),* })
     }
 }
 
-/// Generates the data of a variant of the detail. The tokens are valid as a pattern and as an expression.
-fn detail_data(variant: &Variant) -> TokenStream {
-    match &variant.payload {
-        Payload::Nothing => quote!({}),
-        Payload::Value { .. } => quote!((value)),
-        Payload::Fields(fields) => names(fields),
-    }
-}
-
-fn names(fields: &[Field]) -> TokenStream {
-    let names = fields.iter().map(|field| &field.ident);
-    quote!({ #(#names),* })
+fn is_tuple(variant: &Variant) -> bool {
+    variant
+        .fields
+        .iter()
+        .any(|it| matches!(it.member, Member::Unnamed(_)))
 }
 
 /// Generates `Display` from the messages of the variants, and `Error`.
@@ -199,26 +223,17 @@ fn display(error: &RpcError) -> TokenStream {
         ..
     } = error;
     let arms = variants.iter().filter_map(|variant| {
-        let Variant {
-            cfgs,
-            ident,
-            payload,
-            ..
-        } = variant;
+        let Variant { cfgs, ident, .. } = variant;
         let message = variant.message.as_ref()?;
-        let (pattern, message) = match payload {
-            Payload::Nothing => (quote!(), message.clone()),
-            Payload::Value { .. } => {
-                let value = Ident::new("value", message.span());
-                (quote!((#value)), parse::with_named_value(message))
-            }
-            Payload::Fields(fields) => (names(fields), message.clone()),
-        };
         // The message need not contain every field.
-        let used = match payload {
-            Payload::Nothing => Vec::new(),
-            Payload::Value { .. } => vec![Ident::new("value", message.span())],
-            Payload::Fields(fields) => fields.iter().map(|it| it.ident.clone()).collect(),
+        let (pattern, used) = (
+            data(variant, message.span()),
+            variables(variant, message.span()),
+        );
+        let message = if is_tuple(variant) {
+            parse::with_named_value(message)
+        } else {
+            message.clone()
         };
         Some(quote!(#(#cfgs)* Self::#ident #pattern => {
             #(let _ = &#used;)*
@@ -239,7 +254,7 @@ fn display(error: &RpcError) -> TokenStream {
                 &self,
             ) -> __rpc::Option<&(dyn ::core::error::Error + 'static)> {
                 match self {
-                    Self::#other_statuses(status) => ::core::error::Error::source(status),
+                    Self::#other_statuses(status) => { use ::core::error::Error as _; status.source() }
                     _ => __rpc::Option::None,
                 }
             }

@@ -1,6 +1,6 @@
 //! Model of a valid error enum.
 
-use syn::{Attribute, Ident, LitStr, Type};
+use syn::{Attribute, Ident, LitStr, Member, Type};
 
 /// Enum of the errors of a method.
 pub(super) struct RpcError {
@@ -17,6 +17,8 @@ pub(super) struct RpcError {
     pub(super) variants: Vec<Variant>,
     /// Variant that holds every status without a matching detail.
     pub(super) other_statuses: Ident,
+    /// Whether thiserror implements `From<Status>`, because that variant has `#[from]`.
+    pub(super) has_from: bool,
 }
 
 /// Variant of the error enum, which is sent as a variant of the detail.
@@ -31,25 +33,15 @@ pub(super) struct Variant {
     pub(super) message: Option<LitStr>,
     /// The format string of `message` or of thiserror, which is empty without both.
     pub(super) text: String,
-    pub(super) payload: Payload,
-}
-
-/// Data of a variant.
-pub(super) enum Payload {
-    Nothing,
-    /// `Variant(T)`.
-    Value {
-        attrs: Vec<Attribute>,
-        ty: Box<Type>,
-    },
-    /// `Variant { field: T, .. }`.
-    Fields(Vec<Field>),
+    pub(super) fields: Vec<Field>,
+    /// Type of the field that thiserror takes for the cause of the error. It need not be sendable.
+    pub(super) cause: Option<Type>,
 }
 
 /// Field of a variant, which is also a field of the detail.
 pub(super) struct Field {
     /// Tag and doc comment, which `#[message]` reads.
     pub(super) attrs: Vec<Attribute>,
-    pub(super) ident: Ident,
+    pub(super) member: Member,
     pub(super) ty: Type,
 }

@@ -1,12 +1,14 @@
 //! Parses an error enum into the model. Each mistake is reported once, on the smallest span, with the correct form.
 
-use syn::{Attribute, Data, DataEnum, DeriveInput, Fields, Ident, LitStr, Type, ext::IdentExt};
+use syn::{Attribute, Data, DataEnum, DeriveInput, Fields, Ident, LitStr, ext::IdentExt};
 
-use super::model::{Field, Payload, RpcError, Variant};
+use super::model::{Field, RpcError, Variant};
 use crate::{
     attr::{self, VariantSettings},
     errors::Errors,
     name::invalid_name,
+    types::{last, named},
+    way,
 };
 
 /// Parses an error enum. Returns `None` if the item is not an enum or has no variant for other statuses.
@@ -28,8 +30,18 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
     refuse_name(&input.ident, errors);
     let mut variants = Vec::new();
     let mut other_statuses: Option<Ident> = None;
+    let mut has_from = false;
+    let is_marked = |it: &syn::Variant| {
+        attr::variant_settings(of_name(&it.attrs, "rpc"), &Errors::default())
+            .status
+            .is_some()
+    };
+    let has_mark = data.variants.iter().any(is_marked);
     for variant in &data.variants {
-        let settings = attr::variant_settings(of_name(&variant.attrs, "rpc"), errors);
+        let mut settings = attr::variant_settings(of_name(&variant.attrs, "rpc"), errors);
+        if !has_mark && other_statuses.is_none() && holds(variant, "Status") {
+            settings.status = Some(variant.ident.clone());
+        }
         for field in &variant.fields {
             for attr in of_name(&field.attrs, "rpc") {
                 errors.at(
@@ -39,13 +51,14 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
             }
         }
         match &settings.status {
-            None => variants.extend(detail_variant(variant, settings, errors)),
+            None => variants.push(detail_variant(variant, settings, errors)),
             Some(key) if other_statuses.is_some() => errors.at(
                 key,
                 "only one variant can hold all other statuses: remove `status` here, or from the first variant",
             ),
             Some(_) => {
                 check_status_variant(variant, &settings, errors);
+                has_from = holds(variant, "Status") && variant.fields.iter().any(|it| has(&it.attrs, "from"));
                 other_statuses = Some(variant.ident.clone());
             }
         }
@@ -72,6 +85,7 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
         has_display: has_display(data, &variants, errors),
         variants,
         other_statuses: other_statuses?,
+        has_from,
     })
 }
 
@@ -84,6 +98,36 @@ fn refuse_name(ident: &Ident, errors: &Errors) {
 
 fn of_name<'a>(attrs: &'a [Attribute], name: &'a str) -> impl Iterator<Item = &'a Attribute> {
     attrs.iter().filter(move |attr| attr.path().is_ident(name))
+}
+
+fn has(attrs: &[Attribute], name: &str) -> bool {
+    of_name(attrs, name).next().is_some()
+}
+
+/// Returns whether the variant has one value, whose type has this name.
+fn holds(variant: &syn::Variant, name: &str) -> bool {
+    variant.fields.len() == 1
+        && variant
+            .fields
+            .iter()
+            .all(|it| it.ident.is_none() && named(&it.ty, name).is_some())
+}
+
+/// Returns the position of the field that thiserror takes for the cause, unless an attribute says how the field is sent.
+fn cause(variant: &syn::Variant) -> Option<usize> {
+    let is_transparent = of_name(&variant.attrs, "error")
+        .next()?
+        .parse_args()
+        .is_ok_and(|it: Ident| it == "transparent");
+    variant.fields.iter().position(|field| {
+        let has_any = |names: &[&str]| names.iter().any(|it| has(&field.attrs, it));
+        let is_cause = is_transparent
+            || has_any(&["from", "source"])
+            || field.ident.as_ref().is_some_and(|it| it == "source");
+        // `#[error("cannot read: {0}")] Io(io::Error)` is just as common.
+        let is_error = last(&field.ty).is_some_and(|it| it.ident.to_string().ends_with("Error"));
+        (is_cause || is_error) && !has_any(&["convert", "prost", "not_sent"])
+    })
 }
 
 /// Returns the attributes that also belong to the detail.
@@ -109,11 +153,7 @@ fn carried(attrs: &[Attribute]) -> Vec<Attribute> {
 }
 
 /// Parses a variant that is sent as a detail.
-fn detail_variant(
-    variant: &syn::Variant,
-    settings: VariantSettings,
-    errors: &Errors,
-) -> Option<Variant> {
+fn detail_variant(variant: &syn::Variant, settings: VariantSettings, errors: &Errors) -> Variant {
     refuse_name(&variant.ident, errors);
     for ident in variant
         .fields
@@ -122,38 +162,23 @@ fn detail_variant(
     {
         refuse_name(ident, errors);
     }
-    let payload = match &variant.fields {
-        Fields::Unit => Payload::Nothing,
-        Fields::Named(fields) => Payload::Fields(
-            fields
-                .named
-                .iter()
-                .filter_map(|field| {
-                    Some(Field {
-                        attrs: carried(&field.attrs),
-                        ident: field.ident.clone()?,
-                        ty: field.ty.clone(),
-                    })
-                })
-                .collect(),
-        ),
-        Fields::Unnamed(fields) => match &fields.unnamed.iter().collect::<Vec<_>>()[..] {
-            [field] => Payload::Value {
-                attrs: carried(&field.attrs),
-                ty: Box::new(field.ty.clone()),
-            },
-            _ => {
-                errors.at(
-                    &variant.fields,
-                    format_args!(
-                        "a variant holds no data, one value or named fields: write `{} {{ name: Type }}`",
-                        variant.ident
-                    ),
-                );
-                return None;
-            }
-        },
-    };
+    let fields = variant.fields.iter().zip(variant.fields.members());
+    let mut fields = Vec::from_iter(fields.map(|(field, member)| Field {
+        attrs: carried(&field.attrs),
+        member,
+        ty: field.ty.clone(),
+    }));
+    let cause = cause(variant).map(|position| fields[position].ty.clone());
+    if let Some(cause) = &cause {
+        let is_value = fields.len() == 1 && matches!(variant.fields, Fields::Unnamed(_));
+        let way = way::first(
+            &[(cause, "VALUE", if is_value { "PRESENT" } else { "PLAIN" })],
+            "NEVER",
+        );
+        fields
+            .iter_mut()
+            .for_each(|it| it.attrs.push(way::attribute(&way)));
+    }
     let of_thiserror = || {
         let list = of_name(&variant.attrs, "error")
             .next()?
@@ -163,7 +188,7 @@ fn detail_variant(
         syn::parse2(list.tokens.clone().into_iter().next()?.into()).ok()
     };
     let text = settings.message.clone().or_else(of_thiserror);
-    Some(Variant {
+    Variant {
         text: text.map(|it| it.value()).unwrap_or_default(),
         ident: variant.ident.clone(),
         cfgs: of_name(&variant.attrs, "cfg").cloned().collect(),
@@ -172,20 +197,18 @@ fn detail_variant(
             .code
             .unwrap_or_else(|| Ident::new("Unknown", variant.ident.span())),
         message: settings.message,
-        payload,
-    })
+        fields,
+        cause,
+    }
 }
 
 /// Checks the variant that holds all other statuses.
 fn check_status_variant(variant: &syn::Variant, settings: &VariantSettings, errors: &Errors) {
-    let holds_status = match &variant.fields {
-        Fields::Unnamed(fields) if fields.unnamed.len() == 1 => {
-            matches!(&fields.unnamed[0].ty, Type::Path(path)
-                if path.path.segments.last().is_some_and(|last| last.ident == "Status"))
-        }
-        _ => false,
-    };
-    if !holds_status {
+    // `anyhow::Error`, `io::Error` and a boxed error can contain a status.
+    if !["Status", "Error", "Box"]
+        .iter()
+        .any(|name| holds(variant, name))
+    {
         let message = format!(
             "this variant holds the received status: write `{}(Status)`",
             variant.ident
@@ -224,7 +247,7 @@ fn has_display(data: &DataEnum, variants: &[Variant], errors: &Errors) -> bool {
     has_display
 }
 
-/// Returns the message of a variant `Variant(T)` with `{value}` in place of `{0}`.
+/// Returns the message of a variant with unnamed fields, with `{value}` in place of `{0}`, `{value1}` in place of `{1}`, and so on.
 pub(super) fn with_named_value(message: &LitStr) -> LitStr {
     let text = message.value();
     let mut out = String::with_capacity(text.len() + 8);
@@ -239,6 +262,8 @@ pub(super) fn with_named_value(message: &LitStr) -> LitStr {
         } else if rest.starts_with("0}") || rest.starts_with("0:") {
             out.push_str("value");
             rest = &rest[1..];
+        } else if rest.starts_with(|it: char| it.is_ascii_digit()) {
+            out.push_str("value");
         }
     }
     out.push_str(rest);

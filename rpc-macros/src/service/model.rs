@@ -22,6 +22,8 @@ pub(crate) struct Service {
     pub(crate) file_descriptor_set: Option<TokenStream>,
     /// Whether the client leaves `Deref` to the program.
     pub(crate) without_deref: bool,
+    /// Whether types that are no values are sent with serde.
+    pub(crate) serde: bool,
     pub(crate) methods: Vec<Method>,
 }
 
@@ -43,6 +45,11 @@ pub(crate) struct Method {
     pub(crate) request: Request,
     pub(crate) response: Response,
     pub(crate) settings: MethodSettings,
+    /// A first argument `&T` is data, unless `T` is another name of `Context`. Only the compiler knows that, so code is generated for
+    /// both readings. This method has the context, and this field is the reading as data.
+    pub(crate) as_data: Option<Box<Self>>,
+    /// `T`, in the reading as data.
+    pub(crate) unless_context: Option<Type>,
 }
 
 /// Request of a method.
@@ -53,7 +60,8 @@ pub(crate) enum Request {
     Message {
         argument: Ident,
         ty: Box<Type>,
-        form: Form,
+        /// `T` of an argument `&T`. `ty` is then the owned type.
+        borrowed: Option<Box<Type>>,
         /// Name of the protobuf field if the argument is not a message, because a request in protobuf is always a message with fields. `None`
         /// if the name is not valid in protobuf.
         field: Option<String>,
@@ -67,16 +75,10 @@ pub(crate) enum Request {
         argument: Ident,
         /// `T` of `Streaming<T>`.
         item: Box<Type>,
+        /// The other arguments, and the position of the stream among them.
+        beside: Vec<Field>,
+        position: usize,
     },
-}
-
-/// Form of a whole request or response.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
-    Message,
-    Field,
-    /// The macro cannot tell: the compiler decides by the type.
-    Either,
 }
 
 /// Argument that is a field of the generated request.
@@ -85,6 +87,8 @@ pub(crate) struct Field {
     /// Name of the argument without leading underscores.
     pub(crate) name: Ident,
     pub(crate) ty: Type,
+    /// `T` of an argument `&T`. `ty` is then the owned type.
+    pub(crate) borrowed: Option<Type>,
     /// Tag and doc comment, which `#[message]` reads.
     pub(crate) attrs: Vec<Attribute>,
 }
@@ -94,7 +98,9 @@ pub(crate) enum Response {
     /// No response: the method is one-way.
     Nothing,
     /// `T` of `Result<T, E>`.
-    Message(Type, Form),
+    Message(Type),
+    /// The whole return type, which has another name than `Result`.
+    Alias(Type),
     /// `T` of `Result<Streaming<T, E2>, E>`.
     Stream(Type),
 }
@@ -129,8 +135,22 @@ impl Service {
 
     /// Returns the name of the request that is generated for a method: `GreeterGreetRequest`.
     pub(crate) fn request(&self, method: &Method) -> Ident {
+        self.generated(method, "Request")
+    }
+
+    /// Returns the name of the struct with the arguments. It is the request, unless the method takes a stream.
+    pub(crate) fn arguments(&self, method: &Method) -> Ident {
+        self.generated(method, method.arguments_suffix())
+    }
+
+    fn generated(&self, method: &Method, suffix: &str) -> Ident {
         format_ident!(
-            "{}{}Request",
+            "{}{}{}{suffix}",
+            if method.unless_context.is_some() {
+                "__"
+            } else {
+                ""
+            },
             self.prefix.unraw(),
             method.name,
             span = method.signature.ident.span()
@@ -139,6 +159,32 @@ impl Service {
 }
 
 impl Method {
+    /// Returns the arguments that are fields of a generated struct.
+    pub(crate) fn fields(&self) -> &[Field] {
+        match &self.request {
+            Request::Fields(fields) | Request::Stream { beside: fields, .. } => fields,
+            Request::Unit | Request::Message { .. } => &[],
+        }
+    }
+
+    /// Returns the end of the name of that struct.
+    pub(crate) const fn arguments_suffix(&self) -> &'static str {
+        match self.request {
+            Request::Stream { .. } => "Arguments",
+            _ => "Request",
+        }
+    }
+
+    /// Returns whether the client encodes the arguments without creating the request.
+    pub(crate) fn is_lent(&self) -> bool {
+        match &self.request {
+            Request::Unit => false,
+            Request::Message { borrowed, .. } => borrowed.is_some(),
+            Request::Fields(fields) => fields.iter().any(|it| it.borrowed.is_some()),
+            Request::Stream { beside, .. } => !beside.is_empty(),
+        }
+    }
+
     /// Returns whether the method has `#[deprecated]`.
     pub(crate) fn deprecated(&self) -> bool {
         is_deprecated(&self.attrs)
@@ -150,7 +196,7 @@ impl Method {
             (_, Response::Nothing) => "oneway",
             (Request::Stream { .. }, Response::Stream(_)) => "bidirectional",
             (Request::Stream { .. }, _) => "client_streaming",
-            (_, Response::Message(..)) => "unary",
+            (_, Response::Message(_) | Response::Alias(_)) => "unary",
             (_, Response::Stream(_)) => "server_streaming",
         }
     }

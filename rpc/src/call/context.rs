@@ -333,25 +333,3 @@ impl fmt::Debug for Context {
             .finish_non_exhaustive()
     }
 }
-
-/// Recognises a [`Context`] that was imported under another name, which a macro cannot do.
-#[doc(hidden)]
-#[diagnostic::on_unimplemented(
-    message = "an argument cannot be borrowed, because it is sent over the network: write `{Self}`",
-    label = "only the `Context` of the call is borrowed"
-)]
-pub trait IsContext {
-    fn as_context(&self) -> &Context;
-    fn from_context(context: &Context) -> &Self;
-}
-
-#[diagnostic::do_not_recommend]
-impl IsContext for Context {
-    fn as_context(&self) -> &Context {
-        self
-    }
-
-    fn from_context(context: &Context) -> &Self {
-        context
-    }
-}

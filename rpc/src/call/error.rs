@@ -4,31 +4,65 @@ use crate::status::Status;
 
 /// Error type of a method: converts to and from a [`Status`].
 ///
-/// This trait is implemented for every type that has both conversions, such as [`Status`] and the types that derive `RpcError`. Do not
+/// This trait is implemented for every type that has both conversions, such as [`Status`], `anyhow::Error`, `io::Error` and the types that derive `RpcError`. Do not
 /// implement it by hand.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of a call",
     label = "does not become a `Status` and come back",
-    note = "derive `RpcError` for it, or implement `From<Status> for {Self}` and `From<{Self}> for Status`"
+    note = "an enum of your own needs `#[derive(RpcError)]`; `Status`, `anyhow::Error` and `io::Error` work as they are",
+    note = "any other error can be a part of the response: write `Result<Result<T, {Self}>>`"
 )]
 pub trait CallError: From<Status> + Into<Status> + Send + 'static {}
+
+/// Same as [`CallError`]. Without supertraits, the compiler reports this trait instead of each conversion.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the error of a call",
+    label = "does not become a `Status` and come back",
+    note = "an enum of your own needs `#[derive(RpcError)]`; `Status`, `anyhow::Error` and `io::Error` work as they are",
+    note = "any other error can be a part of the response: write `Result<Result<T, {Self}>>`"
+)]
+pub trait ErrorOfCall {
+    /// Returns `carrier` unchanged. Generated code calls this function before all others, so that an unsuitable error type is reported once.
+    #[inline]
+    fn check<T>(carrier: T) -> T {
+        carrier
+    }
+}
 
 #[diagnostic::do_not_recommend]
 impl<E: From<Status> + Into<Status> + Send + 'static> CallError for E {}
 
-/// A `Result` with any error type. Generated code uses it for the error type of an alias.
+#[diagnostic::do_not_recommend]
+impl<E: CallError> ErrorOfCall for E {}
+
+/// The return type of a method, if it has another name than `Result`.
+#[diagnostic::on_unimplemented(
+    message = "a call can fail: write `Result<{Self}>`, or `Result<{Self}, E>` with your own error type",
+    label = "not a `Result`"
+)]
 pub trait Fallible {
+    /// `T` of `Result<T, E>`.
+    type Value;
     /// `E` of `Result<T, E>`.
     type Error;
+
+    /// Returns its argument.
+    fn from_result(result: Result<Self::Value, Self::Error>) -> Self;
+
+    /// Returns its argument.
+    fn into_result(self) -> Result<Self::Value, Self::Error>;
 }
 
+#[diagnostic::do_not_recommend]
 impl<T, E> Fallible for Result<T, E> {
+    type Value = T;
     type Error = E;
-}
 
-/// Returns `carrier` unchanged, if `E` can be the error of a call. Generated code calls this function before all others, so that an
-/// unsuitable error type is reported once.
-#[inline]
-pub fn fails_with<E: CallError, T>(carrier: T) -> T {
-    carrier
+    fn from_result(result: Self) -> Self {
+        result
+    }
+
+    fn into_result(self) -> Self {
+        self
+    }
 }

@@ -7,6 +7,7 @@ mod error;
 mod execution;
 mod expiry;
 mod extensions;
+mod foreign_error;
 mod hook;
 #[cfg(feature = "grpc")]
 mod http_caller;
@@ -31,12 +32,10 @@ pub use crate::codec::Codec;
 pub(crate) use crate::connection::Deliveries;
 pub use certificate::Certificate;
 pub use context::Context;
-#[doc(hidden)]
-pub use context::IsContext;
 pub(crate) use delivery::{Delivery, STALLED_AFTER};
 pub use error::CallError;
 #[doc(hidden)]
-pub use error::{Fallible, fails_with};
+pub use error::{ErrorOfCall, Fallible};
 pub(crate) use execution::Executions;
 pub(crate) use expiry::{Expiry, Side};
 pub(crate) use extensions::Extensions;
@@ -55,7 +54,7 @@ pub use payload::Encoding;
 pub(crate) use payload::Wish;
 pub(crate) use payload::check_size;
 pub use payload::{Batch, Body, BodyStream, Sender, Streaming};
-pub(crate) use payload::{Coding, Compression, Encoded, check_metadata};
+pub(crate) use payload::{Coding, Compression, Encoded, check_metadata, encode};
 pub(crate) use payload::{Compressed, encoding};
 pub use peer::Peer;
 pub(crate) use recall::{Recall, Unsent};

@@ -3,9 +3,12 @@
 mod handle;
 mod incoming;
 mod options;
+mod outbound;
 mod outgoing;
 mod pending;
 mod shape;
 
 pub use handle::Client;
 pub use options::{CallOptions, ResponseMetadata};
+#[doc(hidden)]
+pub use outbound::Outbound;

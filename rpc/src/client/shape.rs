@@ -8,6 +8,7 @@ use super::{
     handle::Client,
     incoming::Responses,
     options::{CallOptions, ResponseMetadata, after},
+    outbound::{Outbound, Owned},
     outgoing::{Progress, Requests},
     pending::PendingCall,
 };
@@ -34,13 +35,28 @@ impl<C: Dispatch> Client<C> {
     ///
     /// # Cancel safety
     /// Dropping the future cancels the call and drops its handler.
-    pub async fn unary<Q, R, E>(
+    pub fn unary<Q, R, E>(
+        &self,
+        method: &'static MethodDescriptor,
+        request: Q,
+    ) -> impl Future<Output = Result<R, E>>
+    where
+        Q: Send + 'static,
+        R: Send + 'static,
+        E: CallError,
+    {
+        self.unary_lent(method, Owned(request))
+    }
+
+    /// Same as [`unary`](Self::unary), for a request that may be borrowed.
+    #[doc(hidden)]
+    pub async fn unary_lent<Q, R, E>(
         &self,
         method: &'static MethodDescriptor,
         request: Q,
     ) -> Result<R, E>
     where
-        Q: Send + 'static,
+        Q: Outbound,
         R: Send + 'static,
         E: CallError,
     {
@@ -69,7 +85,7 @@ impl<C: Dispatch> Client<C> {
             }
             Err(status) => Err(with_advice(method, status)),
         }
-        .map_err(Status::returned)
+        .map_err(|status| received::<R, E>(method, status))
     }
 
     /// Makes a call with one request and a stream of responses.
@@ -79,13 +95,29 @@ impl<C: Dispatch> Client<C> {
     ///
     /// # Cancel safety
     /// Dropping the future or the stream cancels the call.
-    pub async fn server_streaming<Q, R, E, E2>(
+    pub fn server_streaming<Q, R, E, E2>(
+        &self,
+        method: &'static MethodDescriptor,
+        request: Q,
+    ) -> impl Future<Output = Result<Streaming<R, E2>, E>>
+    where
+        Q: Send + 'static,
+        R: Send + 'static,
+        E: CallError,
+        E2: CallError,
+    {
+        self.server_streaming_lent(method, Owned(request))
+    }
+
+    /// Same as [`server_streaming`](Self::server_streaming), for a request that may be borrowed.
+    #[doc(hidden)]
+    pub async fn server_streaming_lent<Q, R, E, E2>(
         &self,
         method: &'static MethodDescriptor,
         request: Q,
     ) -> Result<Streaming<R, E2>, E>
     where
-        Q: Send + 'static,
+        Q: Outbound,
         R: Send + 'static,
         E: CallError,
         E2: CallError,
@@ -95,7 +127,8 @@ impl<C: Dispatch> Client<C> {
             let (response, codec) = self.dispatch_one(&mut call, request, None).await?;
             Ok(read_stream(call, codec, Answer::Ready(response), None))
         };
-        call.await.map_err(Status::returned)
+        call.await
+            .map_err(|status| received::<R, E>(method, status))
     }
 
     /// Makes a call with a stream of requests and one response. An error in `requests` cancels the call and is returned.
@@ -105,9 +138,26 @@ impl<C: Dispatch> Client<C> {
     ///
     /// # Cancel safety
     /// Dropping the future cancels the call.
-    pub async fn client_streaming<Q, R, E, E3>(
+    pub fn client_streaming<Q, R, E, E3>(
         &self,
         method: &'static MethodDescriptor,
+        requests: Streaming<Q, E3>,
+    ) -> impl Future<Output = Result<R, E>>
+    where
+        Q: Send + 'static,
+        R: Send + 'static,
+        E: CallError,
+        E3: CallError,
+    {
+        self.client_streaming_lent(method, None::<&str>, requests)
+    }
+
+    /// Same as [`client_streaming`](Self::client_streaming), with a message that precedes the stream.
+    #[doc(hidden)]
+    pub async fn client_streaming_lent<Q, R, E, E3>(
+        &self,
+        method: &'static MethodDescriptor,
+        first: Option<impl Outbound>,
         requests: Streaming<Q, E3>,
     ) -> Result<R, E>
     where
@@ -118,7 +168,7 @@ impl<C: Dispatch> Client<C> {
     {
         let call = async {
             let mut call = self.begin(method)?;
-            let (request, progress) = self.stream(&call, requests);
+            let (request, progress) = self.stream(&call, first, requests)?;
             let codec = request.codec;
             let dispatched = unless_failed(&progress, self.channel.dispatch(request));
             let result = call.expiry.run(pin!(dispatched)).await;
@@ -126,7 +176,8 @@ impl<C: Dispatch> Client<C> {
             self.read_one(&mut call, codec, response, Some(&progress))
                 .await
         };
-        call.await.map_err(Status::returned)
+        call.await
+            .map_err(|status| received::<R, E>(method, status))
     }
 
     /// Makes a call with independent streams of requests and responses. An error in `requests` cancels the call and is returned.
@@ -140,9 +191,28 @@ impl<C: Dispatch> Client<C> {
     ///
     /// # Cancel safety
     /// Dropping the future or the stream cancels the call.
-    pub async fn bidirectional<Q, R, E, E2, E3>(
+    pub fn bidirectional<Q, R, E, E2, E3>(
         &self,
         method: &'static MethodDescriptor,
+        requests: Streaming<Q, E3>,
+    ) -> impl Future<Output = Result<Streaming<R, E2>, E>>
+    where
+        C: Clone,
+        Q: Send + 'static,
+        R: Send + 'static,
+        E: CallError,
+        E2: CallError,
+        E3: CallError,
+    {
+        self.bidirectional_lent(method, None::<&str>, requests)
+    }
+
+    /// Same as [`bidirectional`](Self::bidirectional), with a message that precedes the stream.
+    #[doc(hidden)]
+    pub async fn bidirectional_lent<Q, R, E, E2, E3>(
+        &self,
+        method: &'static MethodDescriptor,
+        first: Option<impl Outbound>,
         requests: Streaming<Q, E3>,
     ) -> Result<Streaming<R, E2>, E>
     where
@@ -155,7 +225,7 @@ impl<C: Dispatch> Client<C> {
     {
         let call = async {
             let mut call = self.begin(method)?;
-            let (request, progress) = self.stream(&call, requests);
+            let (request, progress) = self.stream(&call, first, requests)?;
             let (codec, capture) = (request.codec, call.capture());
             if let Some(capture) = &capture {
                 // Removes the metadata of earlier calls, since this method can return before the server has answered.
@@ -169,12 +239,23 @@ impl<C: Dispatch> Client<C> {
             };
             Ok(read_stream(call, codec, answer, Some(progress)))
         };
-        call.await.map_err(Status::returned)
+        call.await
+            .map_err(|status| received::<R, E>(method, status))
     }
 
     /// Makes a one-way call: one request and no response. The future completes when the transport has queued the request. A call that
     /// cannot be queued is counted and logged. [`flush`](Self::flush) waits for the call, and reports its failure.
-    pub async fn oneway<Q: Send + 'static>(&self, method: &'static MethodDescriptor, request: Q) {
+    pub fn oneway<Q: Send + 'static>(
+        &self,
+        method: &'static MethodDescriptor,
+        request: Q,
+    ) -> impl Future<Output = ()> {
+        self.oneway_lent(method, Owned(request))
+    }
+
+    /// Same as [`oneway`](Self::oneway), for a request that may be borrowed.
+    #[doc(hidden)]
+    pub async fn oneway_lent<Q: Outbound>(&self, method: &'static MethodDescriptor, request: Q) {
         let delivery = Arc::<Delivery>::default();
         delivery.add_to(self.deliveries());
         let call = async {
@@ -213,7 +294,7 @@ impl<C: Dispatch> Client<C> {
         })
     }
 
-    async fn dispatch_one<Q: Send + 'static>(
+    async fn dispatch_one<Q: Outbound>(
         &self,
         call: &mut Outgoing<'_>,
         request: Q,
@@ -235,7 +316,7 @@ impl<C: Dispatch> Client<C> {
 
     /// Encodes and sends the call again, in the codec that the channel returns now. The server may be
     /// another one than before, so the call carries its outline.
-    async fn dispatch_again<Q: Send + 'static>(
+    async fn dispatch_again<Q: Outbound>(
         &self,
         call: &mut Outgoing<'_>,
         request: Q,
@@ -273,13 +354,15 @@ impl<C: Dispatch> Client<C> {
     fn stream<Q, E3>(
         &self,
         call: &Outgoing<'_>,
+        first: Option<impl Outbound>,
         requests: Streaming<Q, E3>,
-    ) -> (Request, Arc<Progress>)
+    ) -> Result<(Request, Arc<Progress>)>
     where
         Q: Send + 'static,
         E3: CallError,
     {
         let codec = self.channel.codec(call.method.service());
+        let first = first.map(|it| call.encode(codec, &it)).transpose()?;
         let progress = Arc::new(Progress::default());
         let body = Body::stream(Requests {
             stream: Encoded::new(
@@ -288,11 +371,12 @@ impl<C: Dispatch> Client<C> {
                 codec,
                 call.limit_bytes,
                 call.method.path,
-            ),
+            )
+            .after(first),
             path: call.method.path,
             progress: Arc::clone(&progress),
         });
-        (call.request(codec, body), progress)
+        Ok((call.request(codec, body), progress))
     }
 
     async fn read_one<R: Send + 'static>(
@@ -372,7 +456,7 @@ fn read_stream<R: Send + 'static, E2: CallError>(
         })
     };
     let coding = Coding::of_responses(method);
-    Streaming::from_body(body, codec, limit_bytes, method.path, coding.decoder())
+    Streaming::from_body(body, codec, limit_bytes, method.path, coding)
 }
 
 /// One call with its options applied.
@@ -387,9 +471,9 @@ struct Outgoing<'a> {
 }
 
 impl Outgoing<'_> {
-    fn encode<Q: Send + 'static>(&self, codec: Codec, request: &Q) -> Result<Bytes> {
-        Coding::of_requests(self.method)
-            .encode(request, codec, self.limit_bytes, self.method.path)
+    fn encode<Q: Outbound>(&self, codec: Codec, request: &Q) -> Result<Bytes> {
+        request
+            .encode(self.method, codec, self.limit_bytes)
             .map_err(Status::with_not_accepted)
     }
 
@@ -473,6 +557,12 @@ async fn unless_failed<T>(
         }
     })
     .await
+}
+
+/// Converts the status of a call with responses of the type `R` into the error for the caller.
+#[cold]
+fn received<R: 'static, E: CallError>(method: &MethodDescriptor, status: Status) -> E {
+    Coding::<R>::of_responses(method).error()(status)
 }
 
 /// Adds the likely cause if the server does not know a service that was declared from a schema.

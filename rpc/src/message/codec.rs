@@ -5,7 +5,9 @@ use bytes::{Bytes, BytesMut};
 use super::postcard::Reader;
 use crate::{
     codec::Codec,
-    proto::{DecodeError, Fields, Input, Schema, Value, field::WireRef, refused},
+    proto::{
+        DecodeError, Fields, Input, Schema, Value, field::Present, reason, refused, via::Sent,
+    },
     status::{Result, Status},
 };
 
@@ -13,9 +15,7 @@ use crate::{
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent as a message of its own",
     label = "not a message",
-    note = "aliases, and lists, times and addresses in a stream, are fields of messages: write `#[tag(1)]` before the argument, which makes it one; wrap a result or the item of a stream in a `#[message]` struct",
-    note = "a struct or enum of your own needs `#[message]`; `Json<T>` and `Postcard<T>` send any type of serde",
-    note = "a type that prost generated needs prost 0.14; another name for `Streaming` must end with `Stream` or `Streaming`"
+    note = "a struct or enum of your own needs `#[message]`, and a type that prost generated needs prost 0.14"
 )]
 pub trait Message: Sized + Send + 'static {
     /// Appends the encoded message to `out`.
@@ -73,8 +73,16 @@ pub fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) ->
             value.put_fields(out);
             Ok(())
         }
-        Codec::Postcard => postcard::serialize_with_flavor(&WireRef(value), Append(out)),
+        Codec::Postcard => {
+            postcard::serialize_with_flavor(&Sent::<Present, _>::new(value), Append(out))
+        }
     };
+    check_written(written)
+}
+
+/// Returns the error of the message that was encoded last, given the result of postcard.
+#[inline]
+pub(super) fn check_written(written: postcard::Result<()>) -> Result<()> {
     check_refused()?;
     written.map_err(|error| {
         Status::internal(format!("cannot encode the message: {error}")).with_source(error)
@@ -93,7 +101,8 @@ pub(super) fn check_refused() -> Result<()> {
     match refused() {
         None => Ok(()),
         Some(why) => Err(Status::internal(format!(
-            "cannot encode the message: {why}"
+            "cannot encode the message: {}",
+            reason(why)
         ))),
     }
 }
@@ -101,7 +110,9 @@ pub(super) fn check_refused() -> Result<()> {
 /// Returns the encoded length of a message in the codec other than `codec`, or `None` if the message cannot be encoded.
 pub fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> {
     let bytes = match codec {
-        Codec::Protobuf => postcard::serialize_with_flavor(&WireRef(value), Count(0)).ok(),
+        Codec::Protobuf => {
+            postcard::serialize_with_flavor(&Sent::<Present, _>::new(value), Count(0)).ok()
+        }
         Codec::Postcard => {
             let mut out = BytesMut::new();
             value.put_fields(&mut out);
@@ -117,7 +128,7 @@ pub fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> 
 /// Returns `INTERNAL` if the message is malformed, and `RESOURCE_EXHAUSTED` if it exceeds the limits.
 pub fn decode<T: Fields + Value>(codec: Codec, bytes: &Bytes) -> Result<T> {
     match codec {
-        Codec::Protobuf => Ok(T::take_fields(None, &mut Input::new(bytes))?),
+        Codec::Protobuf => Ok(T::take_fields(&mut Input::new(bytes))?),
         Codec::Postcard => {
             let mut reader = Reader::new::<T>(bytes);
             let value = T::deserialize(&mut reader)?;
@@ -139,7 +150,7 @@ impl From<DecodeError> for Status {
 }
 
 /// Appends the output of postcard to a buffer.
-struct Append<'a>(&'a mut BytesMut);
+pub(super) struct Append<'a>(pub(super) &'a mut BytesMut);
 
 impl postcard::ser_flavors::Flavor for Append<'_> {
     type Output = ();

@@ -47,7 +47,20 @@ fn canonical(service: &'static ServiceDescriptor) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{describe, message, method::MethodDescriptor};
+    use crate::{
+        codegen::{self, MESSAGE, Shape, Transferable},
+        message,
+        method::MethodDescriptor,
+    };
+
+    const fn unary<T: crate::Message>() -> MethodDescriptor {
+        codegen::method(
+            "/s.S/M",
+            Shape::Unary,
+            <T as Transferable<MESSAGE>>::PART,
+            <() as Transferable<MESSAGE>>::PART,
+        )
+    }
 
     /// Returns the text and the fingerprint of a service with one method that takes `$type`.
     macro_rules! print_of {
@@ -55,8 +68,8 @@ mod tests {
             $(#[allow(dead_code, reason = "only described")] $item)+
             fn service() -> &'static ServiceDescriptor {
                 static METHODS: [MethodDescriptor; 1] =
-                    describe::methods(service, [describe::unary::<$type, ()>("/s.S/M")]);
-                static SERVICE: ServiceDescriptor = describe::service("s.S", "", &METHODS);
+                    codegen::methods(service, [unary::<$type>()]);
+                static SERVICE: ServiceDescriptor = codegen::service("s.S", "", &METHODS);
                 &SERVICE
             }
             (canonical(service()), fingerprint(service()))
@@ -123,11 +136,11 @@ mod tests {
         macro_rules! print_of {
             ($($type:ty),+) => {{
                 fn service() -> &'static ServiceDescriptor {
-                    static METHODS: [MethodDescriptor; 3] = describe::methods(
+                    static METHODS: [MethodDescriptor; 3] = codegen::methods(
                         service,
-                        [$(describe::unary::<$type, ()>("/s.S/M")),+],
+                        [$(unary::<$type>()),+],
                     );
-                    static SERVICE: ServiceDescriptor = describe::service("s.S", "", &METHODS);
+                    static SERVICE: ServiceDescriptor = codegen::service("s.S", "", &METHODS);
                     &SERVICE
                 }
                 fingerprint(service())

@@ -1,8 +1,8 @@
 //! The [`Message`] trait: types that can be an argument or a result of a call.
 //!
 //! A struct or an enum becomes a message with [`#[message]`](macro@crate::message). Types that prost generated are messages already, and so
-//! are prost's own scalars: `String`, `Bytes`, `Vec<u8>`, `bool`, numbers and `()`. A single argument and a result can also have any type
-//! of a field, such as `Vec<Machine>` or `Option<Machine>`, if its name is that of the type and not of an alias.
+//! are prost's own scalars: `String`, `Bytes`, `Vec<u8>`, `bool`, numbers and `()`. A single argument, a result and the item of a
+//! stream can also have any type of a field, such as `Vec<Machine>` or `Option<Machine>`.
 //!
 //! For a method that takes or returns a value without a message, the schema contains a message that belongs to the method. Its only field
 //! has the name of the argument, or `value`. The encoding of a scalar equals that of protobuf's wrapper type. Further arguments can
@@ -29,7 +29,7 @@
 //!     pub parent: Option<Box<Machine>>,     // Machine parent = 15;
 //! }
 //!
-//! /// An enum without data becomes a protobuf enum. Protobuf enums are open: one variant holds the numbers that only newer peers know.
+//! /// An enum without data becomes a protobuf enum. A number that only newer peers know is an error, unless a variant holds it.
 //! #[message]
 //! #[derive(Clone, Copy, Debug, PartialEq)]
 //! pub enum State {
@@ -59,6 +59,8 @@
 //! |---|---|
 //! | `bool`, `i32`, `i64`, `u32`, `u64`, `f32`, `f64` | `bool`, `int32`, `int64`, `uint32`, `uint64`, `float`, `double`; an integer that does not fit is an error |
 //! | `i8`, `i16`, `u8`, `u16` | `int32`, `uint32`; a value that does not fit is an error |
+//! | `i128`, `u128` | `string` with decimal digits |
+//! | `NonZero<T>` | `T`; zero and a missing number are errors |
 //! | `String` | `string` |
 //! | `Vec<u8>`, `Bytes`, `[u8; N]` | `bytes`; `Bytes` share the buffer of a protobuf message; a length other than `N` is an error |
 //! | `usize`, `isize` | `uint64`, `int64`; a value that does not fit is an error |
@@ -71,18 +73,30 @@
 //! | `Option<T>`, `Vec<T>` | `optional`, `repeated` |
 //! | `VecDeque<T>`, `HashSet<T>`, `BTreeSet<T>` | `repeated`; a set drops duplicates |
 //! | `[T; N]`; a list or set inside of another type, as in `Option<Vec<T>>` | `message ListOfT { repeated T values = 1; }`; an array of another length is an error |
-//! | `HashMap<K, V>`, `BTreeMap<K, V>` | `map` |
+//! | `HashMap<K, V>`, `BTreeMap<K, V>` | `map`; if the keys are bytes, enums or messages, a `repeated` message with the fields `key` and `value` |
+//! | an `Option` or a map inside of another type | `message OptionOfT { optional T value = 1; }`, `message MapOfKAndV { map<K, V> entries = 1; }` |
+//! | a tuple of up to 16 values; a struct or a variant with several unnamed values | a message with the fields `field0`, `field1` and so on |
+//! | `Result<T, E>`, `Bound<T>` | a message with a `oneof`, like other enums with data |
+//! | `Range<T>` and the other ranges | a message with the fields `start` and `end` |
+//! | `PhantomData<T>` | a message without fields |
 //! | a `#[message]` type | the message or enum; for a struct around one value, such as `struct Id(u64)`, the value |
+//! | `#[convert(serde)]` before any serde type | `message CborValue { bytes cbor = 1; }`; a missing value is `None` or empty if the type allows that, and otherwise an error |
 //! | `#[convert(..)]` before any other type | the type to which [the attribute](macro@crate::message) converts it |
 //! | `Json<T>` (feature `json`), [`Postcard<T>`](crate::Postcard) around any serde type | `string`, `bytes` |
 //! | `#[prost]` before a type that prost 0.14 generated | the message; in postcard, its protobuf encoding |
-//! | `Box<T>`, `Arc<T>` | `T`; shared values arrive as copies |
+//! | `Box<T>`, `Arc<T>`, `Cow<'static, T>` | `T`, where `str`, `[T]` and `Path` stand for their owned types; shared values arrive as copies |
+//! | `Wrapping<T>`, `Saturating<T>`, `Reverse<T>` | `T` |
 //!
 //! An enum without data is declared in the package, and the names of its values begin with the name of the enum, such as `STATE_RUNNING`.
 //! With `#[within(Machine)]`, the enum is declared inside of that message, as in some published `.proto` files. The enum is then called
 //! `Machine.State`, and its value `RUNNING`. `#[proto_name("Other")]` sets the name of a type in protobuf.
 //!
-//! An `Option` or a map cannot be inside of another container; put it into a message. A message cannot have two fields whose names are equal
+//! If no variant has the number 0, the `.proto` file gets the value `STATE_UNSPECIFIED = 0`, which is treated like an unknown number.
+//!
+//! Each use of a generic type is a message that is named after its arguments in Rust, such as `PageOfUser` or `TupleOfStringAndU64`.
+//! A struct around one value is a message with one field if the value has an attribute, or contains the struct itself.
+//!
+//! A message cannot have two fields whose names are equal
 //! in protobuf's JSON format, such as `foo_bar` and `fooBar`, because protoc rejects them.
 //!
 //! Default values are not sent, as in proto3. The encoding is identical to that of code that prost generates from the
@@ -118,16 +132,22 @@
 
 mod codec;
 mod fingerprint;
+mod lent;
 mod postcard;
 mod single;
 mod wellknown;
+mod whole;
 
 pub use codec::Message;
 #[doc(hidden)]
 pub use codec::{decode, encode, other_bytes};
 pub use fingerprint::fingerprint;
 #[doc(hidden)]
-pub use single::{FieldPick, Pick, Whole, decode_single, describe_single, encode_single};
+pub use lent::{Arguments, Layout, Lent};
+#[doc(hidden)]
+pub use single::{decode_single, describe_single, encode_single};
+#[doc(hidden)]
+pub use whole::{BOXED, Encode, MESSAGE, Whole};
 
 #[cfg(doc)]
 use crate::proto;

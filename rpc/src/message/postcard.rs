@@ -150,8 +150,8 @@ impl<'de> Reader<'de> {
     /// Reads a map.
     fn map<V: Visitor<'de>>(&mut self, visitor: V, is_sorted: bool) -> Result<V::Value> {
         let left = self.len()?;
-        // Each key has at least one byte.
-        self.expect(left)?;
+        // Each key has at least one byte, except the only value of a type such as `()`.
+        self.expect(left.saturating_sub(1))?;
         visitor.visit_map(Entries {
             reader: self,
             left,
@@ -680,7 +680,7 @@ mod tests {
             let allocated = allocation_counter::measure(|| match codec {
                 Codec::Protobuf => {
                     let mut input = Input::new(&bytes);
-                    let _value = T::take_fields(None, &mut input).unwrap();
+                    let _value = T::take_fields(&mut input).unwrap();
                     used = input.budget().used(bytes.len());
                 }
                 Codec::Postcard => {

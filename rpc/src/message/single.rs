@@ -1,114 +1,55 @@
-//! [`Whole`]: requests and responses that may be a field instead of a message.
-
-use std::{convert::identity, marker::PhantomData};
+//! Requests and responses that are a field instead of a message, such as a list. In the schema, the method then has a message with the
+//! value as its only field, so that more fields can be added later. Both codecs use the protobuf encoding, as for scalars.
 
 use bytes::{Bytes, BytesMut};
 
 use super::codec::{Message, check_refused, forget_refused};
 use crate::{
     codec::Codec,
-    proto::{Field, Input, Postcard, Schema},
+    proto::{
+        Input, Postcard, Schema, Value,
+        field::Plain,
+        via::{ONLY_TAG, Put, Via},
+    },
     status::Result,
 };
 
-/// A request or response that is a message or, with `IS_FIELD`, any other value, such as a list. In the schema, the method then has a message
-/// with the value as its only field, so that more fields can be added later.
-///
-/// Both codecs use the protobuf encoding for a field, as for scalars.
-#[derive(Clone, Copy, Debug)]
-pub struct Whole<T, const IS_FIELD: bool>(pub T);
-
-/// Implements [`Message`] for a struct around `T`. The message has a single field of the type `$field`.
 macro_rules! single {
-    ($type:ty, $field:ty, |$this:ident| $value:expr, $wrap:expr) => {
+    ($type:ty) => {
         #[diagnostic::do_not_recommend]
-        impl<T: Send + 'static> Message for $type
+        impl<T> Message for $type
         where
-            $field: Field,
+            Self: Value,
         {
             #[inline]
-            fn encode(&$this, _: Codec, out: &mut BytesMut) -> Result<()> {
-                encode_single($value, out)
+            fn encode(&self, _: Codec, out: &mut BytesMut) -> Result<()> {
+                encode_single::<Plain, _>(self, out)
             }
 
             #[inline]
             fn decode(_: Codec, bytes: Bytes) -> Result<Self> {
-                decode_single(&bytes).map($wrap)
+                decode_single::<Plain, _>(&bytes)
             }
 
             fn describe(schema: &mut Schema) -> String {
-                describe_single::<$field>(schema)
+                describe_single::<Plain, Self>(schema)
             }
         }
     };
 }
 
-single!(Whole<T, true>, T, |self| &self.0, Self);
-single!(Postcard<T>, Self, |self| self, identity);
+single!(Postcard<T>);
 #[cfg(feature = "json")]
-single!(crate::proto::Json<T>, Self, |self| self, identity);
-
-#[diagnostic::do_not_recommend]
-impl<T: Message> Message for Whole<T, false> {
-    #[inline]
-    fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()> {
-        self.0.encode(codec, out)
-    }
-
-    #[inline]
-    fn encoded(&self, codec: Codec) -> Option<&Bytes> {
-        self.0.encoded(codec)
-    }
-
-    #[inline]
-    fn into_encoded(self, codec: Codec) -> Result<Bytes, Self> {
-        self.0.into_encoded(codec).map_err(Self)
-    }
-
-    fn content_bytes(&self) -> Option<usize> {
-        self.0.content_bytes()
-    }
-
-    fn other_bytes(&self, codec: Codec) -> Option<usize> {
-        self.0.other_bytes(codec)
-    }
-
-    #[inline]
-    fn decode(codec: Codec, bytes: Bytes) -> Result<Self> {
-        T::decode(codec, bytes).map(Self)
-    }
-
-    fn describe(schema: &mut Schema) -> String {
-        T::describe(schema)
-    }
-}
-
-/// Determines whether a type is a message. `Pick::<T>::IS_FIELD` is the constant below for messages, and the one of [`FieldPick`] for all other
-/// types. Generated code needs it for names such as `Uuid`, which both a message and a type without a message can have.
-#[derive(Debug)]
-pub struct Pick<T>(PhantomData<T>);
-
-impl<T: Message> Pick<T> {
-    /// A message is sent as it is.
-    pub const IS_FIELD: bool = false;
-}
-
-/// Constant of [`Pick`] for types that are not messages.
-pub trait FieldPick {
-    /// The value needs a message.
-    const IS_FIELD: bool = true;
-}
-
-impl<T> FieldPick for Pick<T> {}
+single!(crate::proto::Json<T>);
 
 /// Writes a message whose only field is `value`.
 ///
 /// # Errors
 /// Returns `INTERNAL` if the value cannot be represented.
 #[inline]
-pub fn encode_single<T: Field>(value: &T, out: &mut BytesMut) -> Result<()> {
+pub fn encode_single<V: Put<T>, T: ?Sized>(value: &T, out: &mut BytesMut) -> Result<()> {
     forget_refused();
-    value.put(TAG, out);
+    V::put(value, ONLY_TAG, out);
     check_refused()
 }
 
@@ -117,25 +58,18 @@ pub fn encode_single<T: Field>(value: &T, out: &mut BytesMut) -> Result<()> {
 /// # Errors
 /// Returns `INTERNAL` if the message is malformed, and `RESOURCE_EXHAUSTED` if it exceeds the limits.
 #[inline]
-pub fn decode_single<T: Field>(bytes: &Bytes) -> Result<T> {
-    let (mut input, mut value) = (Input::new(bytes), None);
-    while let Some((tag, wire)) = input.key()? {
-        if tag == TAG {
-            T::take(&mut value, wire, &mut input)?;
-        } else {
-            input.skip(tag, wire)?;
-        }
-    }
-    Ok(T::finish(value, &mut input)?)
+pub fn decode_single<V: Via<T>, T>(bytes: &Bytes) -> Result<T> {
+    Ok(V::take_only(&mut Input::new(bytes))?)
 }
 
 /// Describes a message with a single field to a schema.
-pub fn describe_single<T: Field + 'static>(schema: &mut Schema) -> String {
-    let field = T::field_type(schema);
-    schema.single::<Whole<T, true>>(field)
-}
+pub fn describe_single<V: Via<T>, T: 'static>(schema: &mut Schema) -> String {
+    /// Distinguishes the message from `T`, which may have a declaration of its own.
+    struct Whole<T>(std::marker::PhantomData<T>);
 
-const TAG: u32 = 1;
+    let field = V::field_type(schema);
+    schema.single::<Whole<T>>(field)
+}
 
 #[cfg(test)]
 mod tests {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     codec::Codec,
-    proto::Schema,
+    proto::{Schema, cast, field::Plain},
     status::{Result, Status},
     wire,
 };
@@ -31,10 +31,10 @@ impl<T: prost::Message + Default + 'static> Message for T {
         }
         // prost omits minus zero.
         if let Some(number) = (self as &dyn Any).downcast_ref::<f32>() {
-            return encode_single(number, out);
+            return encode_single::<Plain, _>(number, out);
         }
         if let Some(number) = (self as &dyn Any).downcast_ref::<f64>() {
-            return encode_single(number, out);
+            return encode_single::<Plain, _>(number, out);
         }
         prost::Message::encode(self, out).map_err(|error| {
             Status::internal(format!("cannot encode the message: {error}")).with_source(error)
@@ -72,10 +72,12 @@ impl<T: prost::Message + Default + 'static> Message for T {
         }
         // prost truncates a number that is too large.
         if is::<Self, i32>() {
-            return decode_single::<i32>(&bytes).map(|it| cast(it).expect("the type was checked"));
+            return decode_single::<Plain, i32>(&bytes)
+                .map(|it| cast(it).expect("the type was checked"));
         }
         if is::<Self, u32>() {
-            return decode_single::<u32>(&bytes).map(|it| cast(it).expect("the type was checked"));
+            return decode_single::<Plain, u32>(&bytes)
+                .map(|it| cast(it).expect("the type was checked"));
         }
         <T as prost::Message>::decode(bytes).map_err(|error| {
             Status::internal(format!("cannot decode the message: {error}")).with_source(error)
@@ -98,16 +100,6 @@ fn opaque<T: 'static>(message: &T) -> Option<&[u8]> {
 
 fn is<T: 'static, U: 'static>() -> bool {
     TypeId::of::<T>() == TypeId::of::<U>()
-}
-
-/// Returns `value` as a `U` if both types are the same. The compiler removes the check.
-#[inline]
-fn cast<T: 'static, U: 'static>(value: T) -> Result<U, T> {
-    let mut value = Some(value);
-    let place = (&mut value as &mut dyn Any).downcast_mut::<Option<U>>();
-    place
-        .and_then(Option::take)
-        .ok_or_else(|| value.expect("the value was not taken"))
 }
 
 // `google.protobuf.BytesValue` is encoded and decoded here, because prost copies the payload.

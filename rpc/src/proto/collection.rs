@@ -4,7 +4,7 @@ use std::{
     any::type_name,
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     fmt,
-    hash::Hash,
+    hash::{BuildHasher, Hash},
     marker::PhantomData,
 };
 
@@ -13,7 +13,10 @@ use serde::{
     de::{MapAccess, SeqAccess, Visitor},
 };
 
-use super::{DecodeError, Input, table_bytes, tree_bytes};
+use super::{
+    DecodeError, Input, table_bytes, tree_bytes,
+    via::{Sent, Via},
+};
 
 /// Name with which a `BTreeMap` requests its entries from a deserializer. The deserializer of this crate then charges for the nodes of the
 /// map, which are larger than the table of a `HashMap`. Other deserializers see a newtype that contains a map.
@@ -24,6 +27,15 @@ pub(super) trait Part<'de>: Deserialize<'de> {
     type Value;
 
     fn into_value(self) -> Self::Value;
+}
+
+impl<V: Via<T>, T> Part<'_> for Sent<V, T> {
+    type Value = T;
+
+    #[inline]
+    fn into_value(self) -> T {
+        self.0
+    }
 }
 
 /// A map type of the standard library.
@@ -39,7 +51,7 @@ pub(super) trait Map<K, V>: Default {
     fn put(&mut self, key: K, value: V);
 }
 
-impl<K: Eq + Hash, V> Map<K, V> for HashMap<K, V> {
+impl<K: Eq + Hash, V, H: BuildHasher + Default> Map<K, V> for HashMap<K, V, H> {
     const IS_SORTED: bool = false;
 
     fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
@@ -79,7 +91,7 @@ impl<K: Ord, V> Map<K, V> for BTreeMap<K, V> {
     }
 }
 
-impl<K: Eq + Hash> Map<K, ()> for HashSet<K> {
+impl<K: Eq + Hash, H: BuildHasher + Default> Map<K, ()> for HashSet<K, H> {
     const IS_SORTED: bool = false;
 
     fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {

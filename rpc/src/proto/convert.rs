@@ -1,22 +1,30 @@
 //! Fields with the attribute `#[convert]`, whose types are converted to values that can be sent.
 
-use std::{fmt::Display, marker::PhantomData, str::FromStr};
+use std::{
+    collections::VecDeque,
+    fmt::Display,
+    marker::PhantomData,
+    ops::{Index, RangeFull},
+    str::FromStr,
+};
 
 use bytes::BytesMut;
 use prost::encoding::WireType;
-use serde::{Deserialize, Deserializer, Serializer, de};
+use serde::{Deserializer, Serializer, de};
 
 use super::{
-    DecodeError, Field, FieldType, Input, Schema, Value,
-    collection::{Part, deserialize_list},
-    record::{record_functions, via},
+    DecodeError, FieldType, Input, Optional, Schema, Value,
+    collection::deserialize_list,
+    field::Present,
+    record::field_functions,
+    via::{Put, Sent, Via},
 };
 
 /// Converts `T` to a value that can be sent, and back.
 #[diagnostic::on_unimplemented(
     message = "`{T}` cannot be converted in this way",
     label = "a conversion is missing",
-    note = "`#[convert(text)]` needs `Display` and `FromStr`; `#[convert(Sent)]` needs `Clone`, `Into<Sent>` and `TryFrom<Sent>`, where `Sent` can be a single value of a message"
+    note = "`#[convert(text)]` needs `Display` and `FromStr`; `#[convert(Sent)]` needs `Clone`, `Into<Sent>` and `TryFrom<Sent>`, where `Sent` is a type that a message can contain"
 )]
 pub trait Convert<T> {
     /// Value that is sent.
@@ -77,159 +85,96 @@ where
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be converted in this way",
     label = "a conversion is missing",
-    note = "`#[convert(text)]` needs `Display` and `FromStr`; `#[convert(Sent)]` needs `Clone`, `Into<Sent>` and `TryFrom<Sent>`, where `Sent` can be a single value of a message",
+    note = "`#[convert(text)]` needs `Display` and `FromStr`; `#[convert(Sent)]` needs `Clone`, `Into<Sent>` and `TryFrom<Sent>`, where `Sent` is a type that a message can contain",
     note = "the field can also be an `Option` or a `Vec` of such a type"
 )]
 pub trait ConvertedField<C, Shape>: Sized {
-    record_functions!(ViaConversion<C, Shape>);
-
-    /// Type that is sent instead.
-    type Sent: Field;
-
-    /// Converts the field.
-    fn to(&self) -> Self::Sent;
-
-    /// Converts a received field.
-    ///
-    /// # Errors
-    /// Returns the reason why the field is invalid.
-    fn from(sent: Self::Sent) -> Result<Self, String>;
-
-    #[doc(hidden)]
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        Field::put(&self.to(), tag, out);
-    }
-
-    /// Reads one occurrence of the field, which replaces the previous one.
-    #[doc(hidden)]
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        let mut sent = None;
-        Field::take(&mut sent, wire, input)?;
-        *slot = sent
-            .map(Self::from)
-            .transpose()
-            .map_err(DecodeError::malformed)?;
-        Ok(())
-    }
-
-    #[doc(hidden)]
-    fn finish(slot: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
-        match slot {
-            Some(value) => Ok(value),
-            None => Self::from(Field::finish(None, input)?).map_err(DecodeError::malformed),
-        }
-    }
-
-    #[doc(hidden)]
-    fn field_type(schema: &mut Schema) -> FieldType {
-        <Self::Sent as Field>::field_type(schema)
-    }
-
-    #[doc(hidden)]
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Field::serialize(&self.to(), serializer)
-    }
-
-    #[doc(hidden)]
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::from(Field::deserialize(deserializer)?).map_err(de::Error::custom)
-    }
+    field_functions!();
 }
 
-via!(ViaConversion<C, Shape>: ConvertedField<C, Shape>);
-
-/// Shape of a single value.
-#[derive(Debug)]
-pub struct One;
-
-/// Shape of an `Option`.
-#[derive(Debug)]
-pub struct Maybe;
-
-/// Shape of a `Vec`.
-#[derive(Debug)]
-pub struct Many;
+#[diagnostic::do_not_recommend]
+impl<T, C: Convert<T>> ConvertedField<C, ()> for T {
+    type Via = One<C, true>;
+}
 
 #[diagnostic::do_not_recommend]
-impl<T, C: Convert<T>> ConvertedField<C, One> for T {
-    type Sent = C::Sent;
+impl<T, C: Convert<T>> ConvertedField<C, Option<()>> for Option<T> {
+    type Via = Optional<One<C>>;
+}
 
-    fn to(&self) -> C::Sent {
-        C::to(self)
-    }
+#[diagnostic::do_not_recommend]
+impl<T, C: Convert<T>> ConvertedField<C, Vec<()>> for Vec<T> {
+    type Via = Many<C>;
+}
 
-    fn from(sent: C::Sent) -> Result<Self, String> {
-        C::from(sent)
-    }
+/// Sends one converted value. A list that results is no repeated field, because its parts cannot be converted.
+#[derive(Debug)]
+pub struct One<C, const OMITS_DEFAULT: bool = false>(PhantomData<C>);
 
-    // A list is sent as one value, not as a repeated field, because its parts cannot be converted.
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        let sent = C::to(self);
-        if !sent.is_default() {
+impl<T, C: Convert<T>, const OMITS_DEFAULT: bool> Put<T> for One<C, OMITS_DEFAULT> {
+    fn put(value: &T, tag: u32, out: &mut BytesMut) {
+        let sent = C::to(value);
+        if !(OMITS_DEFAULT && sent.is_default()) {
             sent.put_always(tag, out);
         }
     }
 
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        input.expect(C::Sent::WIRE, wire)?;
-        *slot = Some(C::from(Value::take(None, input)?).map_err(DecodeError::malformed)?);
-        Ok(())
+    fn write<S: Serializer>(value: &T, out: S) -> Result<S::Ok, S::Error> {
+        C::to(value).serialize(out)
+    }
+}
+
+impl<T, C: Convert<T>, const OMITS_DEFAULT: bool> Via<T> for One<C, OMITS_DEFAULT> {
+    fn take(wire: WireType, input: &mut Input<'_>) -> Result<T, DecodeError> {
+        C::from(<Present as Via<_>>::take(wire, input)?).map_err(DecodeError::malformed)
+    }
+
+    fn absent(input: &mut Input<'_>) -> Result<T, DecodeError> {
+        C::from(Value::absent(input)?).map_err(DecodeError::malformed)
     }
 
     fn field_type(schema: &mut Schema) -> FieldType {
         FieldType::Singular(C::Sent::value_type(schema))
     }
-}
 
-#[diagnostic::do_not_recommend]
-impl<T, C: Convert<T>> ConvertedField<C, Maybe> for Option<T> {
-    type Sent = Option<C::Sent>;
-
-    fn to(&self) -> Self::Sent {
-        self.as_ref().map(C::to)
-    }
-
-    fn from(sent: Self::Sent) -> Result<Self, String> {
-        sent.map(C::from).transpose()
+    fn read<'de, D: Deserializer<'de>>(input: D) -> Result<T, D::Error> {
+        C::from(Value::deserialize(input)?).map_err(de::Error::custom)
     }
 }
 
-#[diagnostic::do_not_recommend]
-impl<T, C: Convert<T>> ConvertedField<C, Many> for Vec<T> {
-    type Sent = Vec<C::Sent>;
+/// Sends a list whose elements are converted. They pass through a `VecDeque`, because a `Vec` of `u8` would be bytes.
+#[derive(Debug)]
+pub struct Many<C>(PhantomData<C>);
 
-    fn to(&self) -> Self::Sent {
-        self.iter().map(C::to).collect()
+impl<T, C: Convert<T>, L: Index<RangeFull, Output = [T]> + ?Sized> Put<L> for Many<C> {
+    fn put(values: &L, tag: u32, out: &mut BytesMut) {
+        VecDeque::put_as_field(&values[..].iter().map(C::to).collect(), tag, out);
     }
 
-    fn from(sent: Self::Sent) -> Result<Self, String> {
-        sent.into_iter().map(C::from).collect()
+    fn write<S: Serializer>(values: &L, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_seq(values[..].iter().map(Sent::<One<C>, _>::new))
+    }
+}
+
+impl<T, C: Convert<T>> Via<Vec<T>> for Many<C> {
+    fn take(wire: WireType, input: &mut Input<'_>) -> Result<Vec<T>, DecodeError> {
+        let mut values = Vec::new();
+        Self::merge(&mut values, wire, input)?;
+        Ok(values)
     }
 
-    fn take(
-        slot: &mut Option<Self>,
+    fn merge(
+        values: &mut Vec<T>,
         wire: WireType,
         input: &mut Input<'_>,
     ) -> Result<(), DecodeError> {
-        let values = slot.get_or_insert_default();
         if wire == C::Sent::WIRE {
             input.make_room(values)?;
-            let sent = Value::take(None, input)?;
-            values.push(C::from(sent).map_err(DecodeError::malformed)?);
+            values.push(<One<C> as Via<T>>::take(wire, input)?);
             return Ok(());
         }
         // Packed numbers.
-        let mut sent = None;
-        <Self::Sent as Field>::take(&mut sent, wire, input)?;
-        let sent = sent.unwrap_or_default();
+        let sent = VecDeque::take_as_field(wire, input)?;
         input.budget().make_room(values, sent.len())?;
         for sent in sent {
             values.push(C::from(sent).map_err(DecodeError::malformed)?);
@@ -237,26 +182,16 @@ impl<T, C: Convert<T>> ConvertedField<C, Many> for Vec<T> {
         Ok(())
     }
 
+    fn absent(_: &mut Input<'_>) -> Result<Vec<T>, DecodeError> {
+        Ok(Vec::new())
+    }
+
+    fn field_type(schema: &mut Schema) -> FieldType {
+        FieldType::Repeated(C::Sent::value_type(schema))
+    }
+
     /// Converts the values while they are read, because the deserializer charges for the size of the elements.
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserialize_list::<Converted<T, C>, _>(deserializer)
-    }
-}
-
-/// Element of a list, converted.
-struct Converted<T, C>(T, PhantomData<C>);
-
-impl<'de, T, C: Convert<T>> Deserialize<'de> for Converted<T, C> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = C::from(Value::deserialize(deserializer)?).map_err(de::Error::custom)?;
-        Ok(Self(value, PhantomData))
-    }
-}
-
-impl<'de, T, C: Convert<T>> Part<'de> for Converted<T, C> {
-    type Value = T;
-
-    fn into_value(self) -> T {
-        self.0
+    fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<T>, D::Error> {
+        deserialize_list::<Sent<One<C>, T>, _>(input)
     }
 }

@@ -42,6 +42,25 @@ impl<'a> Input<'a> {
         Ok(Some(self.key))
     }
 
+    /// Reads the next key if it equals the last one, and returns whether it did.
+    pub(super) fn repeats_key(&mut self) -> bool {
+        let mut rest = self.rest;
+        let repeats = !rest.is_empty() && decode_key(&mut rest).is_ok_and(|key| key == self.key);
+        if repeats {
+            self.rest = rest;
+        }
+        repeats
+    }
+
+    /// Reads other bytes with the budget of this message.
+    pub(super) fn beside<R>(&mut self, bytes: &Bytes, read: impl FnOnce(&mut Input<'_>) -> R) -> R {
+        let mut other = Input::new(bytes);
+        mem::swap(&mut self.budget, &mut other.budget);
+        let value = read(&mut other);
+        self.budget = other.budget;
+        value
+    }
+
     /// Skips the value of an unknown field.
     ///
     /// # Errors
@@ -174,6 +193,18 @@ impl<'a> Input<'a> {
         let value = self.within(read)?;
         self.budget.leave::<R>();
         Ok(value)
+    }
+
+    /// Same as [`nested`](Self::nested), for a further occurrence of a message of the type `M`.
+    #[inline]
+    pub(super) fn again<M>(
+        &mut self,
+        merge: impl FnOnce(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        self.budget.enter::<M>()?;
+        self.within(merge)?;
+        self.budget.leave::<M>();
+        Ok(())
     }
 
     /// Reads a nested message with `read`, after checking its wire type.

@@ -9,15 +9,34 @@ use super::length::{OpenLength, announce};
 
 thread_local! {
     static REFUSED: Cell<Option<&'static str>> = const { Cell::new(None) };
+    /// Error of the `Serialize` that failed last. Each message reads `REFUSED`, which a destructor would slow down.
+    static FAILURE: Cell<String> = const { Cell::new(String::new()) };
 }
 
 /// Records that the message being encoded contains a value that cannot be represented.
 ///
-/// Only times can be out of range, and this is rare. The functions that write values therefore return nothing, and the code that encodes
+/// Such values, for example times that are out of range, are rare. The functions that write values therefore return nothing, and the code that encodes
 /// the complete message calls [`refused`] at the end.
 #[cold]
-pub(super) fn refuse(why: &'static str) {
+pub(crate) fn refuse(why: &'static str) {
     REFUSED.set(Some(why));
+}
+
+/// Same as [`refuse`], with the error of a type's `Serialize`.
+#[cold]
+pub(super) fn refuse_with(error: &dyn std::fmt::Display) {
+    FAILURE.set(error.to_string());
+    refuse("");
+}
+
+/// Returns the text for a result of [`refused`].
+#[cold]
+pub(crate) fn reason(why: &str) -> String {
+    if why.is_empty() {
+        FAILURE.take()
+    } else {
+        why.to_owned()
+    }
 }
 
 /// Takes the reason why a message that this thread has encoded since the last call cannot be sent.

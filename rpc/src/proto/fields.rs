@@ -3,6 +3,7 @@
 use std::mem::discriminant;
 
 use bytes::BytesMut;
+use prost::encoding::WireType;
 use serde::{
     Deserializer, Serializer,
     de::{IgnoredAny, value::SeqDeserializer},
@@ -27,8 +28,23 @@ pub trait Fields: Sized + Send + 'static {
     /// Writes all fields.
     fn put_fields(&self, out: &mut BytesMut);
 
-    /// Reads all fields until the input is empty, and merges them into `old`.
-    fn take_fields(old: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError>;
+    /// Reads all fields until the input is empty.
+    fn take_fields(input: &mut Input<'_>) -> Result<Self, DecodeError>;
+
+    /// Reads all fields of a further occurrence.
+    fn merge_fields(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError>;
+}
+
+/// An enum with data.
+#[doc(hidden)]
+pub trait Choice: Sized {
+    /// Reads the variant with this tag. Returns `None` if the tag is unknown, or if `old` has this variant and was extended.
+    fn take_variant(
+        old: Option<&mut Self>,
+        tag: u32,
+        wire: WireType,
+        input: &mut Input<'_>,
+    ) -> Result<Option<Self>, DecodeError>;
 }
 
 /// An enum without data as a protobuf enum.
@@ -44,10 +60,10 @@ pub trait Numbered: Sized + Send + 'static {
     fn number(&self) -> i32;
 
     /// Returns the variant with this number, or the variant for unknown numbers.
-    fn from_number(number: i32) -> Self;
+    fn from_number(number: i32) -> Option<Self>;
 }
 
-/// A struct with named fields, or without fields.
+/// A struct or a tuple.
 #[doc(hidden)]
 pub trait Struct: Record<0> + Send + 'static {
     /// Description of the type for schemas.
@@ -68,8 +84,12 @@ impl<M: Struct> Fields for M {
         self.emit(out);
     }
 
-    fn take_fields(old: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
-        record::take(old, input)
+    fn take_fields(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+        record::take(input)
+    }
+
+    fn merge_fields(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
+        record::merge(self, input)
     }
 }
 
@@ -94,7 +114,7 @@ impl<M: Struct> Serial for M {
 #[doc(hidden)]
 #[inline]
 pub fn check_number<E: Numbered>(value: &E) {
-    if discriminant(value) != discriminant(&E::from_number(value.number())) {
+    if E::from_number(value.number()).is_some_and(|it| discriminant(value) != discriminant(&it)) {
         refuse(
             "the `#[unknown]` variant of an enum holds the number of another variant: send that variant",
         );
@@ -108,15 +128,75 @@ pub fn put_message<M: Fields>(message: &M, out: &mut BytesMut) {
     nested(out, |out| message.put_fields(out));
 }
 
-/// Reads a nested message, and merges it into `old`.
+/// Reads a nested message.
 #[doc(hidden)]
 #[inline]
-pub fn take_message<M: Fields>(old: Option<M>, input: &mut Input<'_>) -> Result<M, DecodeError> {
-    input.nested(|input| M::take_fields(old, input))
+pub fn take_message<M: Fields>(input: &mut Input<'_>) -> Result<M, DecodeError> {
+    input.nested(M::take_fields)
+}
+
+/// Reads a further occurrence of a nested message.
+#[doc(hidden)]
+#[cold]
+pub fn merge_message<M: Fields>(old: &mut M, input: &mut Input<'_>) -> Result<(), DecodeError> {
+    input.again::<M>(|input| old.merge_fields(input))
 }
 
 /// Returns a nested message that was not sent.
 #[doc(hidden)]
 pub fn absent_message<M: Fields>(input: &mut Input<'_>) -> Result<M, DecodeError> {
-    input.absent(|input| M::take_fields(None, input))
+    input.absent(M::take_fields)
+}
+
+/// Reads an enum with data. Returns `None` if the input has no known variant.
+#[doc(hidden)]
+#[inline]
+pub fn take_choice<M: Choice>(input: &mut Input<'_>) -> Result<Option<M>, DecodeError> {
+    let mut slot = None;
+    while let Some((tag, wire)) = input.key()? {
+        if let Some(value) = M::take_variant(slot.as_mut(), tag, wire, input)? {
+            slot = Some(value);
+        }
+    }
+    Ok(slot)
+}
+
+/// Returns the result of [`Choice::take_variant`] if no other variant was read.
+#[doc(hidden)]
+#[inline]
+pub fn unchanged<M>(result: Result<(), DecodeError>) -> Result<Option<M>, DecodeError> {
+    result.map(|()| None)
+}
+
+/// Reads a further occurrence of an enum with data.
+#[doc(hidden)]
+pub fn merge_choice<M: Choice>(old: &mut M, input: &mut Input<'_>) -> Result<(), DecodeError> {
+    while let Some((tag, wire)) = input.key()? {
+        if let Some(value) = M::take_variant(Some(old), tag, wire, input)? {
+            *old = value;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the variant with a number that was received.
+#[doc(hidden)]
+#[inline]
+pub fn numbered<E: Numbered>(number: i32) -> Result<E, DecodeError> {
+    E::from_number(number).ok_or_else(|| unknown_number(E::INFO.name, number))
+}
+
+#[cold]
+fn unknown_number(name: &str, number: i32) -> DecodeError {
+    let advice = match number {
+        0 => {
+            "this is the number of a missing field, so a peer that may omit the field needs an `Option`"
+        }
+        _ => {
+            "a newer peer may have more variants, which a variant `#[unknown] Other(i32)` represents"
+        }
+    };
+    DecodeError::malformed(format!(
+        "{name} has no variant with the number {number}: {advice}"
+    ))
 }

@@ -1,8 +1,13 @@
 //! Protobuf for Rust types: fields, encoding, descriptors and `.proto` files.
 //!
-//! [`Field`] is implemented by the types that a field of a message can have, and [`Value`] by those that can be a single, unrepeated value.
-//! `#[message]` implements `Value` for the types of users. These two traits contain everything that a field needs: protobuf, serde and the
-//! schema. The module [`message`](mod@crate::message) encodes and decodes complete messages.
+//! [`Value`] is implemented by all types that a message can contain, and `#[message]` implements it for the types of users. Three rules
+//! give each type a form in protobuf:
+//!
+//! - A type with parts is a message with one field for each part. This includes tuples, ranges and `Result`.
+//! - A list, an `Option` and a map are fields with a label. Where protobuf allows no label, a message with this one field stands in.
+//! - A pointer, and a struct around one value, are sent like their content.
+//!
+//! The module [`message`](mod@crate::message) encodes and decodes complete messages.
 
 mod budget;
 mod collection;
@@ -15,23 +20,22 @@ mod error;
 #[doc(hidden)]
 pub mod field;
 mod fields;
-mod foreign;
 mod length;
-mod list;
 #[doc(hidden)]
 pub mod outline;
 mod overhead;
 #[doc(hidden)]
+pub mod picked;
+#[doc(hidden)]
 pub mod prost_field;
 #[doc(hidden)]
 pub mod record;
-mod scalar;
 mod schema;
 #[doc(hidden)]
 pub mod serial;
-#[cfg(feature = "iroh")]
-mod ticket;
-mod time;
+mod types;
+#[doc(hidden)]
+pub mod via;
 
 #[doc(hidden)]
 pub use budget::Unfolded;
@@ -42,23 +46,30 @@ pub use budget::{
 pub(crate) use budget::{table_bytes, tree_bytes};
 pub(crate) use collection::SORTED;
 pub use decode::Input;
+#[doc(hidden)]
+pub use embedded::Cbor;
 #[cfg(feature = "json")]
 pub use embedded::Json;
 pub use embedded::Postcard;
+#[cfg(feature = "transcode")]
+pub(crate) use embedded::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
 pub(crate) use embedded::{EMBEDDED, lend};
-pub(crate) use encode::refused;
+pub(crate) use encode::{reason, refuse, refused};
 pub use error::DecodeError;
 pub use field::{Field, Key, Value};
 pub use fields::{
-    Fields, Numbered, Struct, absent_message, check_number, put_message, take_message,
+    Choice, Fields, Numbered, Struct, absent_message, check_number, merge_choice, merge_message,
+    numbered, put_message, take_choice, take_message, unchanged,
 };
 pub use length::delimited;
 pub use overhead::encoded_limit_bytes;
 pub use prost::encoding::WireType;
-pub(crate) use scalar::{SLICE, SLICED};
 pub use schema::{
     Describe, EncodedFiles, FieldInfo, FieldType, MethodInfo, Note, NumberInfo, Reserved, Schema,
     SchemaError, ServiceInfo, TypeBody, TypeInfo, ValueType, VariantInfo, VariantPayload, file,
     file_set, print, text, texts,
 };
 pub(crate) use schema::{Originals, outline_of_error, outlines, partition};
+#[doc(hidden)]
+pub use types::{Entries, Optional};
+pub(crate) use types::{SLICE, SLICED, cast};

@@ -4,19 +4,21 @@ use std::{
     collections::{BTreeMap, HashMap},
     hash::Hash,
     marker::PhantomData,
+    ops::{Index, RangeFull},
 };
 
 use bytes::{Bytes, BytesMut};
 use prost::{Message, encoding::WireType};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserializer, Serializer, de};
 
 use super::{
-    DecodeError, Field, FieldType, Input, Key, Schema, Value, ValueType,
-    collection::{Map, Part, deserialize_list, deserialize_map},
-    encode::{key, nested, varint},
-    field::{Wire, WireRef},
+    DecodeError, Entries, FieldType, Input, Optional, Schema, Value,
+    collection::deserialize_list,
+    encode::{key, varint},
     length::announce,
-    record::{record_functions, via},
+    outline::Nature,
+    record::field_functions,
+    via::{Put, Sent, Via},
 };
 
 /// A type that a field with `#[prost]` can have. The compiler infers `Shape`, which prevents the implementations from overlapping.
@@ -27,59 +29,21 @@ use super::{
     note = "a field with `#[prost]` is such a type, or an Option, Box, Vec, HashMap or BTreeMap of it; other fields do not need the attribute"
 )]
 pub trait ProstField<Shape>: Sized {
-    record_functions!(ViaProst<Shape>);
-
-    #[doc(hidden)]
-    fn put(&self, tag: u32, out: &mut BytesMut);
-
-    #[doc(hidden)]
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError>;
-
-    #[doc(hidden)]
-    fn absent() -> Self;
-
-    #[doc(hidden)]
-    #[inline]
-    fn finish(slot: Option<Self>, _: &mut Input<'_>) -> Result<Self, DecodeError> {
-        Ok(slot.unwrap_or_else(Self::absent))
-    }
-
-    #[doc(hidden)]
-    fn field_type(schema: &mut Schema) -> FieldType;
-
-    #[doc(hidden)]
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error>;
-
-    #[doc(hidden)]
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
+    field_functions!();
 }
-
-via!(ViaProst<Shape>: ProstField<Shape>);
 
 /// A type that a variant with `#[prost]` can hold: a message, or a boxed message.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the value of a variant with `#[prost]`",
     label = "neither a message that prost 0.14 generated nor a Box of one"
 )]
-pub trait ProstValue<Shape>: ProstField<Shape> {
-    #[doc(hidden)]
-    fn value_type(schema: &mut Schema) -> ValueType;
+pub trait ProstValue: Sized {
+    field_functions!();
 }
 
-impl<M: Message + Default + 'static> ProstValue<One> for M {
-    fn value_type(schema: &mut Schema) -> ValueType {
-        described::<Self>(schema)
-    }
-}
-
-impl<S, T: ProstValue<S> + NoMessage> ProstValue<Boxed<S>> for Box<T> {
-    fn value_type(schema: &mut Schema) -> ValueType {
-        T::value_type(schema)
-    }
+#[diagnostic::do_not_recommend]
+impl<M: Message + Default + 'static> ProstValue for M {
+    type Via = One;
 }
 
 /// Types that can be in a `Box` and are not messages. Prost implements `Message` for boxed messages, so that a second implementation for
@@ -92,282 +56,150 @@ impl<T> NoMessage for Vec<T> {}
 impl<K, V> NoMessage for HashMap<K, V> {}
 impl<K, V> NoMessage for BTreeMap<K, V> {}
 
-/// Shape of a message.
-#[derive(Debug)]
-pub struct One;
-
-/// Shape of an `Option`.
-#[derive(Debug)]
-pub struct Maybe<S>(PhantomData<S>);
-
-/// Shape of a `Box`.
-#[derive(Debug)]
-pub struct Boxed<S>(PhantomData<S>);
-
-/// Shape of a `Vec`.
-#[derive(Debug)]
-pub struct Many;
-
-/// Shape of a map.
-#[derive(Debug)]
-pub struct Mapped<K>(PhantomData<K>);
-
 impl<M: Message + Default + 'static> ProstField<One> for M {
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        key(tag, WireType::LengthDelimited, out);
-        let len = self.encoded_len();
-        varint(len as u64, out);
-        announce(len, out);
-        self.encode_raw(out);
-    }
-
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        input.expect(WireType::LengthDelimited, wire)?;
-        let bytes = input.bytes()?;
-        slot.get_or_insert_default().merge(bytes)?;
-        Ok(())
-    }
-
-    fn absent() -> Self {
-        Self::default()
-    }
-
-    fn field_type(schema: &mut Schema) -> FieldType {
-        FieldType::Singular(described::<Self>(schema))
-    }
-
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        AsBytes(self).serialize(serializer)
-    }
-
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        FromBytes::deserialize(deserializer).map(|FromBytes(message)| message)
-    }
+    type Via = One;
 }
 
-impl<S, T: ProstField<S>> ProstField<Maybe<S>> for Option<T> {
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        if let Some(value) = self {
-            value.put(tag, out);
-        }
-    }
-
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        T::take(slot.get_or_insert_default(), wire, input)
-    }
-
-    fn absent() -> Self {
-        None
-    }
-
-    fn field_type(schema: &mut Schema) -> FieldType {
-        match T::field_type(schema) {
-            FieldType::Singular(value) => FieldType::Optional(value),
-            other => other,
-        }
-    }
-
-    fn serialize<R: Serializer>(&self, serializer: R) -> Result<R::Ok, R::Error> {
-        match self {
-            Some(value) => serializer.serialize_some(&Shaped::<_, S>(value, PhantomData)),
-            None => serializer.serialize_none(),
-        }
-    }
-
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Option::<Owned<T, S>>::deserialize(deserializer)?.map(|value| value.0))
-    }
+impl<S, T: ProstField<S>> ProstField<Optional<S>> for Option<T> {
+    type Via = Optional<T::Via>;
 }
 
 impl<S, T: ProstField<S> + NoMessage> ProstField<Boxed<S>> for Box<T> {
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        T::put(self, tag, out);
-    }
-
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        input.budget().charge_many::<T>(1)?;
-        let mut inner = slot.take().map(|boxed| *boxed);
-        T::take(&mut inner, wire, input)?;
-        *slot = inner.map(Self::new);
-        Ok(())
-    }
-
-    fn absent() -> Self {
-        Self::new(T::absent())
-    }
-
-    fn field_type(schema: &mut Schema) -> FieldType {
-        T::field_type(schema)
-    }
-
-    fn serialize<R: Serializer>(&self, serializer: R) -> Result<R::Ok, R::Error> {
-        T::serialize(self, serializer)
-    }
-
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        T::deserialize(deserializer).map(Self::new)
-    }
+    type Via = Boxed<T::Via>;
 }
 
 impl<M: Message + Default + 'static> ProstField<Many> for Vec<M> {
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        for message in self {
-            message.put(tag, out);
-        }
+    type Via = Many;
+}
+
+impl<K: Value + Eq + Hash, M: Message + Default + 'static> ProstField<Entries<One>>
+    for HashMap<K, M>
+{
+    type Via = Entries<One>;
+}
+
+impl<K: Value + Ord, M: Message + Default + 'static> ProstField<Entries<One>> for BTreeMap<K, M> {
+    type Via = Entries<One>;
+}
+
+/// Sends a message.
+#[derive(Debug)]
+pub struct One;
+
+impl<M: Message> Put<M> for One {
+    fn put(message: &M, tag: u32, out: &mut BytesMut) {
+        key(tag, WireType::LengthDelimited, out);
+        let len = message.encoded_len();
+        varint(len as u64, out);
+        announce(len, out);
+        message.encode_raw(out);
     }
 
-    fn take(
-        slot: &mut Option<Self>,
+    fn write<S: Serializer>(message: &M, out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_bytes(&message.encode_to_vec())
+    }
+}
+
+impl<M: Message + Default + 'static> Via<M> for One {
+    fn take(wire: WireType, input: &mut Input<'_>) -> Result<M, DecodeError> {
+        Ok(M::decode(Bytes::take_as_field(wire, input)?)?)
+    }
+
+    fn merge(old: &mut M, wire: WireType, input: &mut Input<'_>) -> Result<(), DecodeError> {
+        Ok(old.merge(Bytes::take_as_field(wire, input)?)?)
+    }
+
+    fn absent(_: &mut Input<'_>) -> Result<M, DecodeError> {
+        Ok(M::default())
+    }
+
+    /// The nature tells `prost_types::Duration` from `Duration`: they have one fingerprint, but differ in postcard.
+    fn field_type(schema: &mut Schema) -> FieldType {
+        FieldType::Singular(schema.prost::<M>().with(Nature::Protobuf))
+    }
+
+    fn read<'de, D: Deserializer<'de>>(input: D) -> Result<M, D::Error> {
+        M::decode(<Bytes as Value>::deserialize(input)?).map_err(de::Error::custom)
+    }
+}
+
+/// Sends a list of messages.
+#[derive(Debug)]
+pub struct Many;
+
+impl<M: Message, L: Index<RangeFull, Output = [M]> + ?Sized> Put<L> for Many {
+    fn put(messages: &L, tag: u32, out: &mut BytesMut) {
+        messages[..].iter().for_each(|it| One::put(it, tag, out));
+    }
+
+    fn write<S: Serializer>(messages: &L, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_seq(messages[..].iter().map(Sent::<One, _>::new))
+    }
+}
+
+impl<M: Message + Default + 'static> Via<Vec<M>> for Many {
+    fn take(wire: WireType, input: &mut Input<'_>) -> Result<Vec<M>, DecodeError> {
+        let mut messages = Vec::new();
+        Self::merge(&mut messages, wire, input)?;
+        Ok(messages)
+    }
+
+    fn merge(
+        messages: &mut Vec<M>,
         wire: WireType,
         input: &mut Input<'_>,
     ) -> Result<(), DecodeError> {
-        input.expect(WireType::LengthDelimited, wire)?;
-        let messages = slot.get_or_insert_default();
         input.make_room(messages)?;
-        messages.push(M::decode(input.bytes()?)?);
+        messages.push(<One as Via<M>>::take(wire, input)?);
         Ok(())
     }
 
-    fn absent() -> Self {
-        Self::new()
+    fn absent(_: &mut Input<'_>) -> Result<Vec<M>, DecodeError> {
+        Ok(Vec::new())
     }
 
     fn field_type(schema: &mut Schema) -> FieldType {
-        FieldType::Repeated(described::<M>(schema))
+        FieldType::Repeated(<One as Via<M>>::field_type(schema).value())
     }
 
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter().map(AsBytes))
-    }
-
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserialize_list::<FromBytes<M>, _>(deserializer)
+    fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<M>, D::Error> {
+        deserialize_list::<Sent<One, M>, _>(input)
     }
 }
 
-macro_rules! map {
-    ($map:ident, $($bound:ident)+) => {
-        impl<K: Key $(+ $bound)+, M: Message + Default + 'static> ProstField<Mapped<K>> for $map<K, M> {
-            fn put(&self, tag: u32, out: &mut BytesMut) {
-                for (entry_key, message) in self {
-                    key(tag, WireType::LengthDelimited, out);
-                    nested(out, |out| {
-                        Field::put(entry_key, 1, out);
-                        if message.encoded_len() != 0 {
-                            message.put(2, out);
-                        }
-                    });
-                }
-            }
+/// Sends a `Box` whose content `V` sends.
+#[derive(Debug)]
+pub struct Boxed<V>(PhantomData<V>);
 
-            fn take(
-                slot: &mut Option<Self>,
-                wire: WireType,
-                input: &mut Input<'_>,
-            ) -> Result<(), DecodeError> {
-                input.expect(WireType::LengthDelimited, wire)?;
-                let map = slot.get_or_insert_default();
-                Map::make_room(map, input)?;
-                let (key, message) = input.within(|input| {
-                    let mut key = None;
-                    let mut message = None;
-                    while let Some((tag, wire)) = input.key()? {
-                        match tag {
-                            1 => <K as Field>::take(&mut key, wire, input)?,
-                            2 => M::take(&mut message, wire, input)?,
-                            _ => input.skip(tag, wire)?,
-                        }
-                    }
-                    Ok((
-                        <K as Field>::finish(key, input)?,
-                        message.unwrap_or_default(),
-                    ))
-                })?;
-                map.insert(key, message);
-                Ok(())
-            }
+impl<T, V: Put<T>> Put<Box<T>> for Boxed<V> {
+    fn put(value: &Box<T>, tag: u32, out: &mut BytesMut) {
+        V::put(value, tag, out);
+    }
 
-            fn absent() -> Self {
-                Self::new()
-            }
-
-            fn field_type(schema: &mut Schema) -> FieldType {
-                FieldType::Map(K::value_type(schema), described::<M>(schema))
-            }
-
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_map(
-                    self.iter()
-                        .map(|(key, message)| (WireRef(key), AsBytes(message))),
-                )
-            }
-
-            fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserialize_map::<Self, Wire<K>, FromBytes<M>, _>(deserializer)
-            }
-        }
-    };
-}
-
-map!(HashMap, Eq Hash);
-map!(BTreeMap, Ord);
-
-/// A message in serde, as its protobuf encoding.
-struct AsBytes<'a, M>(&'a M);
-
-impl<M: Message> Serialize for AsBytes<'_, M> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0.encode_to_vec())
+    fn write<S: Serializer>(value: &Box<T>, out: S) -> Result<S::Ok, S::Error> {
+        V::write(value, out)
     }
 }
 
-struct FromBytes<M>(M);
-
-impl<'de, M: Message + Default> Deserialize<'de> for FromBytes<M> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let bytes = <Bytes as Value>::deserialize(deserializer)?;
-        M::decode(bytes).map(Self).map_err(de::Error::custom)
+impl<T, V: Via<T>> Via<Box<T>> for Boxed<V> {
+    fn take(wire: WireType, input: &mut Input<'_>) -> Result<Box<T>, DecodeError> {
+        input.budget().charge_many::<T>(1)?;
+        V::take(wire, input).map(Box::new)
     }
-}
 
-impl<'de, M: Message + Default> Part<'de> for FromBytes<M> {
-    type Value = M;
-
-    fn into_value(self) -> M {
-        self.0
+    fn merge(old: &mut Box<T>, wire: WireType, input: &mut Input<'_>) -> Result<(), DecodeError> {
+        V::merge(old, wire, input)
     }
-}
 
-/// A field inside of an `Option` in serde.
-struct Shaped<'a, T, S>(&'a T, PhantomData<S>);
-
-impl<S, T: ProstField<S>> Serialize for Shaped<'_, T, S> {
-    fn serialize<R: Serializer>(&self, serializer: R) -> Result<R::Ok, R::Error> {
-        self.0.serialize(serializer)
+    fn absent(input: &mut Input<'_>) -> Result<Box<T>, DecodeError> {
+        V::absent(input).map(Box::new)
     }
-}
 
-struct Owned<T, S>(T, PhantomData<S>);
-
-impl<'de, S, T: ProstField<S>> Deserialize<'de> for Owned<T, S> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        T::deserialize(deserializer).map(|value| Self(value, PhantomData))
+    fn field_type(schema: &mut Schema) -> FieldType {
+        V::field_type(schema)
     }
-}
 
-/// The nature tells `prost_types::Duration` from `Duration`: they have one fingerprint, but differ in postcard.
-fn described<M: 'static>(schema: &mut Schema) -> ValueType {
-    schema.prost::<M>().with(super::outline::Nature::Protobuf)
+    fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Box<T>, D::Error> {
+        V::read(input).map(Box::new)
+    }
 }

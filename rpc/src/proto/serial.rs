@@ -1,13 +1,13 @@
 //! [`Serial`]: structs and enums in the data model of serde. `#[message]` implements the traits of this module.
 //!
-//! The result in every format equals that of serde's derives. The constant `N` distinguishes the variants of an enum.
+//! The result in every format equals that of serde's derives.
 
 #![allow(missing_docs, reason = "only generated code uses these items")]
 
 use std::{fmt, marker::PhantomData};
 
 use serde::{
-    Deserialize, Deserializer, Serialize, Serializer,
+    Deserializer, Serializer,
     de::{DeserializeSeed, EnumAccess, Error, VariantAccess, Visitor},
 };
 
@@ -20,49 +20,10 @@ pub trait Serial: Sized {
 /// Result of a serializer.
 pub type Written<S> = Result<<S as Serializer>::Ok, <S as Serializer>::Error>;
 
-/// Reads and writes a field of the type `T`.
-pub trait HasField<const N: usize, T> {
-    fn write<S: Serializer>(value: &T, out: S) -> Written<S>;
-    fn read<'de, D: Deserializer<'de>>(input: D) -> Result<T, D::Error>;
-}
-
 /// Reads an enum.
 pub trait Variants: Sized {
     const VARIANTS: &'static [&'static str];
     fn variant<'de, A: VariantAccess<'de>>(position: usize, input: A) -> Result<Self, A::Error>;
-}
-
-/// Value of a field of the message `M`, or a reference to the value.
-#[derive(Debug)]
-pub struct FieldOf<const N: usize, M, T>(pub(super) T, PhantomData<M>);
-
-impl<const N: usize, M, T> FieldOf<N, M, T> {
-    #[inline]
-    pub const fn new(value: T) -> Self {
-        Self(value, PhantomData)
-    }
-}
-
-impl<const N: usize, M: HasField<N, T>, T> FieldOf<N, M, T> {
-    /// Reads the only value of a variant.
-    #[inline]
-    pub fn variant<'de, A: VariantAccess<'de>>(input: A) -> Result<T, A::Error> {
-        input.newtype_variant::<Self>().map(|field| field.0)
-    }
-}
-
-impl<const N: usize, M: HasField<N, T>, T> Serialize for FieldOf<N, M, &T> {
-    #[inline]
-    fn serialize<S: Serializer>(&self, out: S) -> Written<S> {
-        M::write(self.0, out)
-    }
-}
-
-impl<'de, const N: usize, M: HasField<N, T>, T> Deserialize<'de> for FieldOf<N, M, T> {
-    #[inline]
-    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        M::read(input).map(Self::new)
-    }
 }
 
 /// Reads an enum.

@@ -208,6 +208,20 @@ impl Call {
         }
     }
 
+    /// Reads the arguments that precede a stream of requests. `pick` finds them in the first message.
+    #[doc(hidden)]
+    pub async fn arguments<Q: 'static, A>(&mut self, pick: fn(Q) -> Option<A>) -> Result<A> {
+        let first = self.body.next().await.transpose()?;
+        wake_worker().await;
+        let first = first.map(|it| self.decode(it)).transpose()?;
+        first.and_then(pick).ok_or_else(|| {
+            Status::invalid_argument(format!(
+                "{}: the first message of the stream must have the field `arguments`",
+                self.method.path
+            ))
+        })
+    }
+
     /// Answers a call to a method that the generated code does not know.
     ///
     /// # Errors
@@ -259,13 +273,13 @@ impl Call {
             self.codec,
             self.method.limit_within(self.context.1),
             self.method.path,
-            Coding::of_requests(self.method).decoder(),
+            Coding::of_requests(self.method),
         )
     }
 
     #[inline(always)]
     fn answer<R: Send + 'static, E: CallError>(&self, response: Result<R, E>) -> Result<Response> {
-        let encoded = response.map_err(Into::into).and_then(|response| {
+        let encoded = response.map_err(Status::of_error).and_then(|response| {
             Coding::of_responses(self.method).encode_owned(
                 response,
                 self.codec,
@@ -285,7 +299,8 @@ impl Call {
         E: CallError,
         E2: CallError,
     {
-        let stream = responses.map_err(|error| self.context.fail(self.method, error.into()))?;
+        let stream =
+            responses.map_err(|error| self.context.fail(self.method, Status::of_error(error)))?;
         let metadata = self.context.headers(self.method)?;
         let (shutdown, transport) = match &self.context.0 {
             _ if !stream.ends_at_shutdown() => (None, None),

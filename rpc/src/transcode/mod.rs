@@ -16,6 +16,7 @@
 //! # Ok::<_, blixard_rpc::Status>(())
 //! ```
 
+mod cbor;
 mod cost;
 mod editions;
 mod explain;

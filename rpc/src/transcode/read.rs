@@ -20,6 +20,7 @@ use serde::{
 use serde_json::value::RawValue;
 
 use super::{
+    cbor,
     field::{Form, content_type, has_presence},
     scalar,
 };
@@ -28,6 +29,7 @@ use super::{
 pub(super) struct Reader<'a, T> {
     pub(super) of: &'a T,
     pub(super) ignores_unknown: bool,
+    pub(super) expands_cbor: bool,
 }
 
 impl<T> Reader<'_, T> {
@@ -35,6 +37,7 @@ impl<T> Reader<'_, T> {
         Reader {
             of,
             ignores_unknown: self.ignores_unknown,
+            expands_cbor: self.expands_cbor,
         }
     }
 
@@ -74,6 +77,9 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, Kind> {
 
 impl<'de> Reader<'_, MessageDescriptor> {
     pub(super) fn message<D: Deserializer<'de>>(self, json: D) -> Result<Vec<u8>, D::Error> {
+        if self.expands_cbor && cbor::is_cbor(self.of) {
+            return cbor::read(json);
+        }
         let decoded = match Form::of(self.of) {
             Form::Object | Form::Any => return json.deserialize_map(self),
             Form::Wrapper(field) => return self.with(&Field::of(field)).visit_some(json),
@@ -165,7 +171,8 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, Field> {
     type Value = Vec<u8>;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Vec<u8>, D::Error> {
-        if !self.of.is_list && scalar::accepts_null(&self.of.kind) {
+        let is_cbor = self.expands_cbor && self.of.kind.as_message().is_some_and(cbor::is_cbor);
+        if !self.of.is_list && (is_cbor || scalar::accepts_null(&self.of.kind)) {
             return self.visit_some(json);
         }
         json.deserialize_option(self)

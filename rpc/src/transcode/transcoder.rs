@@ -25,6 +25,7 @@ pub struct Transcoder {
     message: MessageDescriptor,
     ignores_unknown: bool,
     emits_defaults: bool,
+    expands_cbor: bool,
     is_pretty: bool,
     max_message_bytes: usize,
 }
@@ -37,6 +38,7 @@ impl Transcoder {
             message,
             ignores_unknown: false,
             emits_defaults: false,
+            expands_cbor: false,
             is_pretty: false,
             max_message_bytes: MAX_MESSAGE_BYTES,
         }
@@ -53,6 +55,16 @@ impl Transcoder {
     #[must_use]
     pub fn emit_defaults(mut self, emit: bool) -> Self {
         self.emits_defaults = emit;
+        self
+    }
+
+    /// Sets whether the value of a serde type appears as its own JSON. The default is the canonical form, `{"cbor": "BASE64"}`, which
+    /// clients that were generated from the `.proto` file expect.
+    ///
+    /// A value that JSON cannot represent then appears as `{"@cbor": "BASE64"}`.
+    #[must_use]
+    pub const fn expand_cbor(mut self, expand: bool) -> Self {
+        self.expands_cbor = expand;
         self
     }
 
@@ -81,6 +93,7 @@ impl Transcoder {
         let root = Reader {
             of: &self.message,
             ignores_unknown: self.ignores_unknown,
+            expands_cbor: self.expands_cbor,
         };
         let encoded = root
             .message(tracked)
@@ -111,6 +124,7 @@ impl Transcoder {
         let json = Json {
             of: &message,
             emits_defaults: self.emits_defaults,
+            expands_cbor: self.expands_cbor,
         };
         let written = if self.is_pretty {
             serde_json::to_string_pretty(&json)

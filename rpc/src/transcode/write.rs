@@ -10,12 +10,16 @@ use serde::{
     ser::{Error as _, SerializeMap},
 };
 
-use super::field::{Form, content_type, has_presence, is_default};
+use super::{
+    cbor,
+    field::{Form, content_type, has_presence, is_default},
+};
 
 /// A message, or a value with its type.
 pub(super) struct Json<T> {
     pub(super) of: T,
     pub(super) emits_defaults: bool,
+    pub(super) expands_cbor: bool,
 }
 
 impl<T> Json<T> {
@@ -23,6 +27,7 @@ impl<T> Json<T> {
         Json {
             of,
             emits_defaults: self.emits_defaults,
+            expands_cbor: self.expands_cbor,
         }
     }
 }
@@ -64,6 +69,12 @@ impl Json<&DynamicMessage> {
 
 impl Serialize for Json<&DynamicMessage> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        if self.expands_cbor
+            && cbor::is_cbor(&self.of.descriptor())
+            && let Some(Value::Bytes(bytes)) = self.of.get_field_by_number(1).as_deref()
+        {
+            return cbor::write(bytes, out);
+        }
         let entries = match Form::of(&self.of.descriptor()) {
             Form::Object => Self::fields,
             Form::Any => Self::any,

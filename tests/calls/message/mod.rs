@@ -27,14 +27,14 @@ mod generated;
 use blixard_rpc::{Message, Result, codec::Codec};
 use bytes::{Bytes, BytesMut};
 
-const CODECS: [Codec; 2] = [Codec::Protobuf, Codec::Postcard];
+pub(crate) const CODECS: [Codec; 2] = [Codec::Protobuf, Codec::Postcard];
 
-fn encode<T: Message>(value: &T, codec: Codec) -> Bytes {
+pub(crate) fn encode<T: Message>(value: &T, codec: Codec) -> Bytes {
     let mut out = BytesMut::new();
     value.encode(codec, &mut out).unwrap();
     out.freeze()
 }
 
-fn decode<T: Message>(codec: Codec, bytes: impl Into<Bytes>) -> Result<T> {
+pub(crate) fn decode<T: Message>(codec: Codec, bytes: impl Into<Bytes>) -> Result<T> {
     T::decode(codec, bytes.into())
 }

@@ -13,12 +13,12 @@ use tokio::sync::mpsc;
 use crate::{
     Outcome,
     data::{self, CHUNK_BYTES, SMALL_BYTES},
-    machine::{DRY_RUN, Machine, OURS},
+    machine::{DRY_RUN, Machine, OURS, SerdeMachine, THEIRS},
     stack::{Client, sum_until},
 };
 
 /// Service that all stacks provide.
-#[iroh_service(package = "bench.v1")]
+#[iroh_service(package = "bench.v1", serde)]
 pub(crate) trait Bench {
     /// Returns the same bytes.
     async fn echo(&self, payload: Bytes) -> Result<Bytes>;
@@ -39,6 +39,17 @@ pub(crate) trait Bench {
     /// Waits for the scheduler, and returns the running machine.
     async fn start(&self, cx: &Context, machine: Machine) -> Result<Machine>;
 
+    /// Same as `start`, with a plain type of serde.
+    async fn start_with_serde(
+        &self,
+        cx: &Context,
+        mut machine: SerdeMachine,
+    ) -> Result<SerdeMachine> {
+        machine.0.running = cx.metadata().get(DRY_RUN).is_none();
+        tokio::task::yield_now().await;
+        Ok(machine)
+    }
+
     /// Returns the same bytes from the task of the connection.
     #[rpc(inline)]
     async fn echo_inline(&self, payload: Bytes) -> Result<Bytes> {
@@ -50,6 +61,8 @@ pub(crate) trait Bench {
         Ok(data::compute(micros))
     }
 }
+
+static BACKGROUND: LazyLock<Context> = LazyLock::new(Context::background);
 
 static HAS_ONE_WORKER: LazyLock<bool> =
     LazyLock::new(|| tokio::runtime::Handle::current().metrics().num_workers() == 1);
@@ -123,8 +136,12 @@ impl Client for BenchClient {
         Ok(Bench::compute(self, micros).await?)
     }
 
+    async fn start_with_serde(&self) -> Outcome<()> {
+        let machine = SerdeMachine(THEIRS.request.clone());
+        THEIRS.check(&Bench::start_with_serde(self, &BACKGROUND, machine).await?.0)
+    }
+
     async fn start(&self) -> Outcome<()> {
-        static BACKGROUND: LazyLock<Context> = LazyLock::new(Context::background);
         OURS.check(&Bench::start(self, &BACKGROUND, OURS.request.clone()).await?)
     }
 

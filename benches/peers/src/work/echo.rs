@@ -21,6 +21,8 @@ pub(crate) enum Payload {
     Bytes(usize),
     /// The message of [`crate::machine`], whose handler waits once.
     Nested,
+    /// The same message as a plain type of serde.
+    Serde,
     /// A small echo on the task of the connection.
     Inline,
     /// A handler that computes for this number of microseconds.
@@ -32,6 +34,7 @@ impl Payload {
     pub(super) async fn call(self, client: Arc<impl Client>) -> Outcome<()> {
         let is_right = match self {
             Self::Nested => return client.start().await,
+            Self::Serde => return client.start_with_serde().await,
             Self::Bytes(bytes) => client.echo(data::payload(bytes)).await? == data::all()[..bytes],
             Self::Inline => {
                 client.echo_inline(data::item()).await? == data::all()[..data::SMALL_BYTES]

@@ -54,7 +54,7 @@ struct Load<S: Stack> {
 impl<S: Stack> Load<S> {
     async fn run(self: Arc<Self>, time: Duration) -> Outcome<Sample> {
         let (path, request, response_bytes) = match self.payload {
-            Payload::Inline | Payload::Compute(_) => {
+            Payload::Serde | Payload::Inline | Payload::Compute(_) => {
                 return Err("h2load does not call this method".into());
             }
             Payload::Nested => (

@@ -115,6 +115,7 @@ pub(crate) const WORKS: &[Work] = &[
     Work { layers: true, ..main(AUTHENTICATED, echo("nested-layers", "nested message, layers, 64 in flight", NESTED, 1, 64)) },
     main(TYPED, echo("nested-64", "nested message, 64 in flight", NESTED, 1, 64)),
     main(TYPED, echo("nested-1", "nested message, 1 in flight", NESTED, 1, 1)),
+    main(&["served-iroh", "irpc"], echo("nested-serde", "nested message as a serde type, 64 in flight", Payload::Serde, 1, 64)),
     main(WITH_RAW, echo("echo-64", "64-byte echo, 64 in flight", SMALL, 1, 64)),
     Work { layers: true, ..apart(1, main(AUTHENTICATED, echo("one-core", "nested message, layers, 64 in flight, one worker", NESTED, 1, 64))) },
     apart(1, main(INLINE, echo("echo-1024", "inline echo, 1,024 in flight, one worker", Payload::Inline, 1, 1024))),

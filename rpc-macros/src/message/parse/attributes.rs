@@ -34,7 +34,9 @@ pub(crate) fn is_helper(attribute: &Attribute) -> bool {
         .any(|helper| attribute.path().is_ident(helper))
 }
 
-const HELPERS: [&str; 8] = [
+const HELPERS: [&str; 10] = [
+    "message_lent",
+    "message_way",
     "not_sent",
     "convert",
     "tag",
@@ -96,7 +98,10 @@ pub(super) fn refuse_proto_name(attrs: &[Attribute], errors: &mut Errors) {
 
 pub(super) fn refuse_not_sent(attrs: &[Attribute], errors: &mut Errors) {
     if let Some(attribute) = find(attrs, "not_sent") {
-        errors.add_at(attribute, "this attribute belongs on a field with a name");
+        errors.add_at(
+            attribute,
+            "this attribute belongs on a field: move it there",
+        );
     }
 }
 

@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{
-    Attribute, Ident, Path, Token, Type,
+    Ident, Path, Token, Type,
     parse::{Parse, ParseStream},
 };
 
@@ -14,6 +14,8 @@ use crate::message::errors::Errors;
 pub(crate) enum Conversion {
     /// `#[convert(text)]`: through `Display` and `FromStr`.
     Text,
+    /// `#[convert(serde)]`: through `Serialize` and `Deserialize`.
+    Serde,
     /// `#[convert(Type)]`: through `From` and `TryFrom`.
     As(Box<Type>),
     /// `#[convert(Type, to = .., from = ..)]`: through two functions.
@@ -37,14 +39,16 @@ impl Conversion {
         }
     }
 
-    /// Returns the type that implements the conversion.
+    /// Returns the trait that sends the field.
     pub(crate) fn by(&self) -> TokenStream {
-        match self {
+        let conversion = match self {
+            Self::Serde => return quote!(Sendable<{ __rpc::SERDE }>),
             Self::Text => quote!(__rpc::convert::Text),
             Self::As(sent) => quote!(__rpc::convert::As<#sent>),
             // The message implements the conversion, because the functions have no type.
             Self::Functions { .. } => quote!(Self),
-        }
+        };
+        quote!(convert::ConvertedField<#conversion, _>)
     }
 }
 
@@ -54,11 +58,10 @@ impl Parse for Arguments {
     fn parse(input: ParseStream<'_>) -> syn::Result<Self> {
         let sent: Type = input.parse()?;
         if input.is_empty() {
-            let is_text = matches!(&sent, Type::Path(it) if it.path.is_ident("text"));
-            return Ok(Self(if is_text {
-                Conversion::Text
-            } else {
-                Conversion::As(Box::new(sent))
+            return Ok(Self(match &sent {
+                Type::Path(it) if it.path.is_ident("text") => Conversion::Text,
+                Type::Path(it) if it.path.is_ident("serde") => Conversion::Serde,
+                _ => Conversion::As(Box::new(sent)),
             }));
         }
         let function = |name: &str| {
@@ -80,14 +83,4 @@ impl Parse for Arguments {
     }
 }
 
-/// Reports the attribute where it has no effect.
-pub(super) fn refuse(attrs: &[Attribute], errors: &mut Errors) {
-    if let Some(attribute) = find(attrs, "convert") {
-        errors.add_at(
-            attribute,
-            "only a field with a name can be converted: name the field",
-        );
-    }
-}
-
-const USAGE: &str = "write `#[convert(text)]` for a type with `Display` and `FromStr`, `#[convert(Sent)]` for a type with `Into<Sent>` and `TryFrom<Sent>`, or `#[convert(Sent, to = function, from = function)]`";
+const USAGE: &str = "write `#[convert(serde)]` for a type with `Serialize` and `Deserialize`, `#[convert(text)]` for a type with `Display` and `FromStr`, `#[convert(Sent)]` for a type with `Into<Sent>` and `TryFrom<Sent>`, or `#[convert(Sent, to = function, from = function)]`";

@@ -1,20 +1,13 @@
 //! Parses enums. An enum with data is a message with a `oneof`, and an enum without data is an enum in protobuf.
 
-use syn::{
-    DeriveInput, Expr, ExprLit, ExprUnary, Fields, Lit, Type, UnOp, Variant as SynVariant,
-    spanned::Spanned,
-};
+use syn::{BinOp, DeriveInput, Expr, Fields, Lit, UnOp, Variant as SynVariant, spanned::Spanned};
 
 use super::{
-    attributes::{
-        docs, find, flag, is_deprecated, refuse_not_sent, refuse_proto_name, refuse_tag_and_unknown,
-    },
-    convert,
-    fields::{fields_of, type_of},
+    attributes::{docs, find, flag, is_deprecated, refuse_not_sent, refuse_proto_name},
+    fields::{fields_of, value_of},
     names::{Names, refuse_name},
     reserved,
     tags::Tags,
-    types::Container,
 };
 use crate::message::{
     errors::Errors,
@@ -37,6 +30,12 @@ pub(super) fn enum_of(
                 "only one variant can be marked as `#[unknown]`: remove this attribute",
             );
         }
+    }
+    if variants.is_empty() {
+        errors.add(
+            input.ident.span(),
+            "an enum without variants has no value that could be sent: add a variant",
+        );
     }
     let mut known = variants;
     if let Some((_, place)) = unknown {
@@ -85,7 +84,7 @@ fn numbers_of(
         }
         let number = match &variant.discriminant {
             None => next,
-            Some((_, number)) => match literal(number) {
+            Some((_, number)) => match evaluate(number).and_then(|it| it.try_into().ok()) {
                 Some(number) => number,
                 None => {
                     errors.add_at(
@@ -117,27 +116,15 @@ fn numbers_of(
             deprecated: is_deprecated(&variant.attrs),
         });
     }
-    if !numbers.iter().any(|number| number.number == 0) {
-        errors.add(
-            input.ident.span(),
-            "no variant has the number 0, which is the value of a field that was not sent: add a variant, such as `Unspecified = 0`",
-        );
-    }
-    let Some((unknown, place)) = unknown else {
-        errors.add(
-            input.ident.span(),
-            "a newer peer may send numbers that this enum does not know: add a variant that keeps them, such as `#[unknown] Other(i32)`",
-        );
-        return None;
+    let holds_number = |fields: &Fields| {
+        fields.len() == 1
+            && fields
+                .iter()
+                .all(|it| it.ident.is_none() && crate::types::named(&it.ty, "i32").is_some())
     };
-    let holds_number = match &unknown.fields {
-        Fields::Unnamed(fields) => {
-            fields.unnamed.len() == 1
-                && matches!(&fields.unnamed[0].ty, Type::Path(path) if path.path.is_ident("i32"))
-        }
-        _ => false,
-    };
-    if !holds_number {
+    if let Some((unknown, _)) = unknown
+        && !holds_number(&unknown.fields)
+    {
         errors.add(
             unknown.ident.span(),
             format!(
@@ -148,7 +135,7 @@ fn numbers_of(
     }
     Some(Kind::Enum {
         numbers,
-        unknown: (unknown.ident.clone(), place),
+        unknown: unknown.map(|(unknown, place)| (unknown.ident.clone(), place)),
     })
 }
 
@@ -187,45 +174,19 @@ fn oneof_of(
             errors,
         );
         let payload = match &variant.fields {
-            Fields::Unit => Payload::Unit,
-            Fields::Named(fields) => match fields_of(fields.named.iter(), errors) {
-                Some(fields) => Payload::Fields {
-                    reserved: reserved::of_fields(&variant.attrs, &fields, errors),
-                    fields,
-                },
-                None => continue,
-            },
+            Fields::Unit => Some(Payload::Unit),
             Fields::Unnamed(fields) if fields.unnamed.len() == 1 => {
-                let field = &fields.unnamed[0];
-                refuse_tag_and_unknown(&field.attrs, "the value of a variant", errors);
-                convert::refuse(&field.attrs, errors);
-                refuse_not_sent(&field.attrs, errors);
-                let prost = type_of(field, errors);
-                if let Some(container) = Container::of(&field.ty).filter(|_| !prost) {
-                    errors.add_at(
-                        &field.ty,
-                        format!(
-                            "a variant holds a single value, and `{}` is not a single value: write it as a field, `{} {{ name: Type }}`",
-                            container.ident, variant.ident
-                        ),
-                    );
-                }
-                Payload::Value {
-                    ty: Box::new(field.ty.clone()),
-                    prost,
-                }
+                value_of(&fields.unnamed[0], errors)
             }
-            Fields::Unnamed(fields) => {
-                errors.add_at(
-                    fields,
-                    format!(
-                        "a variant holds one value or named fields: write `{} {{ field: Type }}`",
-                        variant.ident
-                    ),
-                );
-                continue;
-            }
+            _ => None,
         };
+        let payload = payload.unwrap_or_else(|| {
+            let fields = fields_of(&variant.fields, errors);
+            Payload::Fields {
+                reserved: reserved::of_fields(&variant.attrs, &fields, errors),
+                fields,
+            }
+        });
         if !matches!(payload, Payload::Fields { .. }) {
             reserved::refuse(&variant.attrs, errors);
         }
@@ -244,26 +205,28 @@ fn oneof_of(
     })
 }
 
-fn literal(expr: &Expr) -> Option<i32> {
+/// Returns the value of a discriminant that consists of literals, such as `1 << 4`.
+fn evaluate(expr: &Expr) -> Option<i64> {
     match expr {
-        Expr::Lit(ExprLit {
-            lit: Lit::Int(number),
-            ..
-        }) => number.base10_parse().ok(),
-        Expr::Unary(ExprUnary {
-            op: UnOp::Neg(_),
-            expr,
-            ..
-        }) => match &**expr {
-            Expr::Lit(ExprLit {
-                lit: Lit::Int(number),
-                ..
-            }) => {
-                let number: i64 = number.base10_parse().ok()?;
-                i32::try_from(-number).ok()
-            }
+        Expr::Group(it) => evaluate(&it.expr),
+        Expr::Paren(it) => evaluate(&it.expr),
+        Expr::Lit(it) => match &it.lit {
+            Lit::Int(number) => number.base10_parse().ok(),
+            Lit::Byte(byte) => Some(byte.value().into()),
             _ => None,
         },
+        Expr::Unary(it) if matches!(it.op, UnOp::Neg(_)) => evaluate(&it.expr)?.checked_neg(),
+        Expr::Binary(it) => {
+            let (left, right) = (evaluate(&it.left)?, evaluate(&it.right)?);
+            match it.op {
+                BinOp::Add(_) => left.checked_add(right),
+                BinOp::Sub(_) => left.checked_sub(right),
+                BinOp::Mul(_) => left.checked_mul(right),
+                BinOp::BitOr(_) => Some(left | right),
+                BinOp::Shl(_) => left.checked_mul(2_i64.checked_pow(right.try_into().ok()?)?),
+                _ => None,
+            }
+        }
         _ => None,
     }
 }

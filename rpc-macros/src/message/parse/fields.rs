@@ -1,79 +1,99 @@
 //! Parses the fields of a struct or of a variant.
 
-use quote::quote;
-use syn::Type;
+use proc_macro2::{Span, TokenStream};
+use quote::{format_ident, quote};
+use syn::{Fields, Type, spanned::Spanned as _};
 
 use super::{
-    attributes::{docs, find, flag, is_deprecated, refuse_proto_name, refuse_unknown},
+    attributes::{
+        docs, find, flag, is_deprecated, refuse_proto_name, refuse_tag_and_unknown, refuse_unknown,
+    },
     convert::Conversion,
     names::{Names, refuse_name},
     reserved,
     tags::Tags,
-    types::Container,
 };
 use crate::message::{
     errors::Errors,
-    model::{Field, name},
+    model::{Field, Payload, name, present},
 };
 
-pub(super) fn fields_of<'a>(
-    fields: impl Iterator<Item = &'a syn::Field>,
-    errors: &mut Errors,
-) -> Option<Vec<Field>> {
+pub(super) fn fields_of(fields: &Fields, errors: &mut Errors) -> Vec<Field> {
     let (mut tags, mut names) = (Tags::default(), Names::default());
     fields
-        .map(|field| {
-            let ident = field.ident.clone()?;
+        .iter()
+        .zip(fields.members())
+        .map(|(field, member)| {
+            let here = Span::call_site().located_at(field.ty.span());
+            let ident = field
+                .ident
+                .clone()
+                .unwrap_or_else(|| format_ident!("field{}", member, span = here));
             refuse_name(&ident, errors);
             errors.add_any(ident.span(), names.field(&ident, &name(&ident)));
             refuse_unknown(&field.attrs, errors);
             reserved::refuse(&field.attrs, errors);
             refuse_proto_name(&field.attrs, errors);
             let is_sent = flag(&field.attrs, "not_sent", errors).is_none();
-            let by = match Conversion::of(field, errors) {
-                Some(conversion) => {
-                    let by = conversion.by();
-                    quote!(convert::ConvertedField<#by, _>)
-                }
-                None if is_sent && type_of(field, errors) => quote!(prost_field::ProstField<_>),
-                None => quote!(Field),
-            };
+            let by = is_sent.then(|| trait_of(field, quote!(prost_field::ProstField<_>), errors));
             let tag = tags.next(&field.attrs, &name(&ident), ident.span(), errors);
-            Some(Field {
+            Field {
                 ident,
+                member,
+                borrowed: content(field, "message_lent"),
                 docs: docs(&field.attrs),
                 tag,
                 is_chosen: find(&field.attrs, "tag").is_some(),
                 ty: field.ty.clone(),
-                by,
+                by: by.flatten().unwrap_or_else(|| quote!(Field)),
                 is_sent,
                 deprecated: is_deprecated(&field.attrs),
-            })
+            }
         })
         .collect()
 }
 
-/// Returns whether prost generated the type of a field. Reports a type that a field cannot have.
-pub(super) fn type_of(field: &syn::Field, errors: &mut Errors) -> bool {
-    let prost = flag(&field.attrs, "prost", errors).is_some();
-    refuse_borrowed(&field.ty, errors);
-    let container = Container::of(&field.ty).filter(|_| !prost);
-    if let Some(outer) = container {
-        for (ty, inner) in outer.nested() {
-            errors.add_at(
-                ty,
-                format!(
-                    "`{}` cannot be nested in `{}` in a message, because protobuf has no such fields: wrap the inner type in a `#[message]` struct",
-                    inner.ident, outer.ident
-                ),
-            );
-        }
+/// Parses the only value of a variant. Returns `None` if its attribute needs a field, of which a message may have none or many.
+pub(super) fn value_of(field: &syn::Field, errors: &mut Errors) -> Option<Payload> {
+    let conversion = Conversion::of(field, &mut Errors(None));
+    if find(&field.attrs, "not_sent").is_some()
+        || !matches!(conversion, None | Some(Conversion::Serde))
+    {
+        return None;
     }
-    prost
+    refuse_tag_and_unknown(&field.attrs, "the value of a variant", errors);
+    Some(Payload::Value {
+        ty: Box::new(field.ty.clone()),
+        by: trait_of(field, quote!(prost_field::ProstValue), errors).unwrap_or_else(present),
+    })
+}
+
+/// Returns the trait that an attribute selects for a field. Reports a type that a field cannot have.
+fn trait_of(field: &syn::Field, prost: TokenStream, errors: &mut Errors) -> Option<TokenStream> {
+    if let Some(conversion) = Conversion::of(field, errors) {
+        return Some(conversion.by());
+    }
+    refuse_borrowed(&field.ty, errors);
+    let picked = || content(field, "message_way").map(|way| quote!(Sendable<{ #way }>));
+    flag(&field.attrs, "prost", errors)
+        .map(|_| prost)
+        .or_else(picked)
+}
+
+/// Returns the content of an attribute that another macro has generated.
+fn content(field: &syn::Field, name: &str) -> Option<TokenStream> {
+    Some(
+        find(&field.attrs, name)?
+            .meta
+            .require_list()
+            .ok()?
+            .tokens
+            .clone(),
+    )
 }
 
 pub(super) fn refuse_borrowed(ty: &Type, errors: &mut Errors) {
-    if let Type::Reference(reference) = ty {
+    if let Type::Reference(reference) = crate::types::peel(ty) {
         errors.add_at(reference,
             "a message must own its data, because it outlives the bytes that it is decoded from: write `String` for `&str`, `Vec<T>` for `&[T]`",
         );

@@ -10,15 +10,15 @@ use super::{
     fields::{fields_of, refuse_borrowed},
     names::refuse_name,
     reserved,
-    types::Container,
 };
 use crate::{
     message::{
         errors::Errors,
         model::{Kind, Message, Reserved, name},
+        target::Target,
     },
     name::is_proto_name,
-    types::named,
+    types::{arguments, mentions, named},
 };
 
 /// Parses a message.
@@ -27,29 +27,14 @@ use crate::{
 /// The error combines all mistakes.
 pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
     let mut errors = Errors(None);
-    if !input.generics.params.is_empty() {
-        errors.add_at(
-            &input.generics.params,
-            "a message cannot be generic, because it has one schema: write a separate type for each use",
-        );
-    }
     let proto_name = proto_name_of(input, &mut errors);
     refuse_tag_and_unknown(&input.attrs, "a type", &mut errors);
     refuse_not_sent(&input.attrs, &mut errors);
     let kind = match &input.data {
-        Data::Struct(data) => match &data.fields {
-            Fields::Named(fields) => fields_of(fields.named.iter(), &mut errors).map(Kind::Struct),
-            Fields::Unit => Some(Kind::Struct(Vec::new())),
-            Fields::Unnamed(fields) if fields.unnamed.len() == 1 => {
-                Some(newtype(&fields.unnamed[0], &mut errors))
-            }
-            Fields::Unnamed(fields) => {
-                errors.add_at(fields,
-                    "the fields of a message need names, which are part of its schema: write `struct Name { field: Type }`",
-                );
-                None
-            }
-        },
+        Data::Struct(data) => Some(
+            newtype(&input.ident, &data.fields, &mut errors)
+                .unwrap_or_else(|| Kind::Struct(fields_of(&data.fields, &mut errors))),
+        ),
         Data::Enum(data) => enum_of(
             input,
             &proto_name,
@@ -80,6 +65,8 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
     let kind = kind.ok_or_else(|| Error::new(input.ident.span(), "cannot be a message"))?;
     Ok(Message {
         ident: input.ident.clone(),
+        target: Target::of(input),
+        is_lent: find(&input.attrs, "message_lent").is_some(),
         proto_name,
         docs: docs(&input.attrs),
         within,
@@ -91,20 +78,23 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
     })
 }
 
-/// Parses the field of a struct around one value.
-fn newtype(field: &syn::Field, errors: &mut Errors) -> Kind {
-    for attribute in field.attrs.iter().filter(|it| is_helper(it)) {
-        errors.add_at(
-            attribute,
-            "a struct around one value is sent like the value, and has no field: remove the attribute, or name the field",
-        );
+/// Parses a struct around one value. If the value has an attribute or contains the struct, the struct is a message with one field instead.
+fn newtype(own: &Ident, fields: &Fields, errors: &mut Errors) -> Option<Kind> {
+    let field = fields
+        .iter()
+        .next()
+        .filter(|it| it.ident.is_none() && fields.len() == 1)?;
+    if field.attrs.iter().any(is_helper) || mentions(&field.ty, |it| it == own || it == "Self") {
+        return None;
     }
     refuse_borrowed(&field.ty, errors);
-    Kind::Newtype {
+    let is_named = |name| named(&field.ty, name).is_some_and(|it| !arguments(it).is_empty());
+    Some(Kind::Newtype {
         ty: Box::new(field.ty.clone()),
-        // `u8` is not a single value either, so that `Vec<u8>` can be one.
-        is_container: Container::of(&field.ty).is_some() || named(&field.ty, "u8").is_some(),
-    }
+        is_list: ["Vec", "VecDeque", "HashSet", "BTreeSet"]
+            .into_iter()
+            .any(is_named),
+    })
 }
 
 /// Returns the name in protobuf: the name in `#[proto_name("..")]`, or the name of the type.

@@ -8,7 +8,6 @@ mod message;
 mod names;
 mod reserved;
 mod tags;
-mod types;
 
 pub(super) use attributes::{has_cfg, is_helper};
 pub(super) use convert::Conversion;

@@ -3,10 +3,13 @@
 //! each other.
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::{quote, quote_spanned};
+use quote::{format_ident, quote, quote_spanned};
 use syn::{FnArg, Pat, ext::IdentExt};
 
-use super::common;
+use super::{
+    common,
+    ways::{self, Place},
+};
 use crate::service::model::{Field, Method, Request, Response, Service};
 
 /// Generates the inherent methods of the client and its implementation of the trait.
@@ -17,7 +20,7 @@ pub(super) fn client(service: &Service) -> TokenStream {
         .methods
         .iter()
         .enumerate()
-        .map(|(position, method)| call(service, method, position));
+        .map(|(position, method)| function(service, method, position));
     let connect = connect(service).map(|_| quote!(, connect));
     // Where the trait is not imported, a call of such a method would silently reach the base instead.
     let is_in_base = |it: &Method| {
@@ -45,22 +48,85 @@ pub(super) fn connect(service: &Service) -> Option<TokenStream> {
     })
 }
 
-fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
-    let cfgs = &method.cfgs;
-    let shape = common::shape(method);
-    let index = common::index(service, position);
+fn function(service: &Service, method: &Method, position: usize) -> TokenStream {
+    let (cfgs, here) = (&method.cfgs, common::error_span(method));
     let signature = common::with_explicit_future(&client_signature(method));
-    let (made, request) = match &method.request {
-        Request::Unit => (None, quote!(())),
+    let awaited = || {
+        common::readings(method, |it| {
+            let call = call(service, it, position);
+            quote_spanned!(here=> #call.await)
+        })
+    };
+    let body = if let Response::Alias(ty) = &method.response {
+        let (convert, result) = (common::of_alias(ty, "from_result"), awaited());
+        quote_spanned!(here=> async move { #convert(#result) })
+    } else if method.context.is_some() {
+        let result = awaited();
+        quote_spanned!(here=> async move { #result })
+    } else {
+        call(service, method, position)
+    };
+    quote!(#(#cfgs)* #signature { #body })
+}
+
+/// Generates the future of a call.
+fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
+    let (index, request) = (common::index(service, position), request(service, method));
+    let arguments = quote!(&__METHODS[#index], #request);
+    let (here, mut shape) = (common::error_span(method), common::shape(method));
+    if method.is_lent() {
+        shape = format_ident!("{}_lent", shape);
+    }
+    let carrier = match &method.context {
+        Some(cx) => {
+            let cx = common::context(method, &quote!(__rpc::Context), quote!(#cx));
+            common::carrier(method, &quote_spanned!(here=> self.0.with(#cx)))
+        }
+        None if common::checked_error(method).is_some() => {
+            common::carrier(method, &quote_spanned!(here=> &self.0))
+        }
+        None => quote_spanned!(here=> self.0),
+    };
+    quote_spanned!(here=> #carrier.#shape(#arguments))
+}
+
+/// Generates the request from the arguments.
+fn request(service: &Service, method: &Method) -> TokenStream {
+    // An argument of the user can have the same name.
+    let (sink, ty) = (
+        Ident::new("sink", Span::mixed_site()),
+        service.arguments(method),
+    );
+    let lent = |layout: TokenStream| {
+        let values = method.fields().iter().map(
+            |Field {
+                 argument, borrowed, ..
+             }| match borrowed {
+                Some(_) => quote!(#argument),
+                None => quote!(&#argument),
+            },
+        );
+        quote!(__rpc::Lent(__rpc::Layout::#layout, move |#sink| #ty::__lend((#(#values,)*), #sink)))
+    };
+    match &method.request {
+        Request::Unit => quote!(()),
         Request::Message {
-            argument, ty, form, ..
-        } => match common::whole(ty, *form) {
-            Some(whole) => (None, quote!(#whole(#argument))),
-            None => (None, quote!(#argument)),
-        },
-        Request::Stream { argument, .. } => (None, quote!(#argument)),
+            argument,
+            ty,
+            borrowed: Some(slice),
+            ..
+        } if slice != ty && ways::is_list(ty) => {
+            let way = ways::of(service, method, ty, Place::Whole);
+            let emit = quote!(<#ty as __rpc::Sendable<{ #way }>>::emit_borrowed);
+            quote!(__rpc::Lent(__rpc::Layout::Single, move |#sink| #emit(#argument, 1, #sink)))
+        }
+        Request::Stream { argument, .. } if method.is_lent() => {
+            let (first, request) = (lent(quote!(FirstVariant)), service.request(method));
+            quote!(__rpc::Some(#first), __rpc::wrap_items(#argument, #request::Item))
+        }
+        Request::Message { argument, .. } | Request::Stream { argument, .. } => quote!(#argument),
+        Request::Fields(_) if method.is_lent() => lent(quote!(Struct)),
         Request::Fields(fields) => {
-            let ty = service.request(method);
             let fields = fields.iter().map(|Field { name, argument, .. }| {
                 if name == argument {
                     quote!(#name)
@@ -68,41 +134,9 @@ fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
                     quote!(#name: #argument)
                 }
             });
-            // An argument of the user can have the same name.
-            let request = Ident::new("request", Span::mixed_site());
-            (
-                Some(quote!(let #request = #ty { #(#fields),* };)),
-                quote!(#request),
-            )
+            quote!(#ty { #(#fields),* })
         }
-    };
-    let arguments = quote!(&__METHODS[#index], #request);
-    let here = common::error_span(method);
-    let call = match &method.context {
-        Some(cx) => {
-            let cx = common::context(method, "as_context", quote!(#cx));
-            let carrier = common::carrier(method, &quote_spanned!(here=> self.0.with(#cx)));
-            quote_spanned!(here=> async move { #carrier.#shape(#arguments).await })
-        }
-        None => {
-            let carrier = match common::checked_error(method) {
-                Some(_) => common::carrier(method, &quote_spanned!(here=> &self.0)),
-                None => quote_spanned!(here=> self.0),
-            };
-            quote_spanned!(here=> #carrier.#shape(#arguments))
-        }
-    };
-    let whole = match &method.response {
-        Response::Message(ty, form) => common::whole(ty, *form),
-        _ => None,
-    };
-    let call = match whole {
-        Some(whole) => {
-            quote_spanned!(here=> async move { #call.await.map(|value: #whole| value.0) })
-        }
-        None => call,
-    };
-    quote!(#(#cfgs)* #signature { #made #call })
+    }
 }
 
 /// Generates the implementation of the trait for `Arc<T>`.

@@ -7,9 +7,10 @@ use syn::{
 };
 
 use crate::{
-    service::model::{Form, Method, Service},
+    service::model::{Method, Response, Service},
     span::at,
-    types::{named, peel},
+    types::peel,
+    way,
 };
 
 /// Allows the lints that generated code would repeat for the items of the user. All other lints may be forbidden, and cannot be allowed.
@@ -34,16 +35,35 @@ pub(super) fn allow(service: &Service) -> TokenStream {
     quote!(#(#[#own])* #case #deprecated)
 }
 
-/// Passes the context of a method through `conversion` if its type has another name, so that the compiler checks the type.
-pub(super) fn context(method: &Method, conversion: &str, value: TokenStream) -> TokenStream {
-    if let Some(FnArg::Typed(argument)) = method.signature.inputs.iter().nth(1)
-        && let Type::Reference(reference) = peel(&argument.ty)
-        && named(&reference.elem, "Context").is_none()
-    {
-        let (ty, conversion) = (&reference.elem, format_ident!("{conversion}"));
-        return quote!(<#ty as __rpc::IsContext>::#conversion(#value));
+/// Converts between the context and the type that the method names for it, if that type may be another one.
+pub(super) fn context(method: &Method, to: &TokenStream, value: TokenStream) -> TokenStream {
+    match method.as_data {
+        Some(_) => quote!(__rpc::same::<_, #to>(#value)),
+        None => value,
     }
-    value
+}
+
+/// Generates an expression for each reading of a method, and the choice between them.
+pub(super) fn readings(
+    method: &Method,
+    expression: impl Fn(&Method) -> TokenStream,
+) -> TokenStream {
+    let own = expression(method);
+    let Some((data, alias)) = method
+        .as_data
+        .as_ref()
+        .and_then(|it| Some((it, it.unless_context.as_ref()?)))
+    else {
+        return own;
+    };
+    let (is_context, data) = (way::is(alias, "CONTEXT"), expression(data));
+    quote!(if #is_context { #own } else { #data })
+}
+
+/// Generates the path of an item of `Fallible` for a return type with another name than `Result`. The compiler reports a wrong type once.
+pub(super) fn of_alias(ty: &Type, item: &str) -> TokenStream {
+    let (ty, item) = (at(ty.span(), ty), format_ident!("{item}", span = ty.span()));
+    quote_spanned!(item.span()=> <#ty as __rpc::Fallible>::#item)
 }
 
 /// Generates the index of a method among the compiled methods. The index is a sum if an earlier method has a `#[cfg]`.
@@ -73,20 +93,6 @@ pub(super) fn index(service: &Service, position: usize) -> TokenStream {
     quote!(#fixed #(+ #conditional)*)
 }
 
-/// Returns the type that sends a value which is not a message, or `None` for a message.
-pub(super) fn whole(ty: &Type, form: Form) -> Option<TokenStream> {
-    match form {
-        Form::Message => None,
-        Form::Field => Some(quote!(__rpc::Whole::<#ty, true>)),
-        Form::Either => Some(quote!(__rpc::Whole::<#ty, { __rpc::Pick::<#ty>::IS_FIELD }>)),
-    }
-}
-
-/// Returns the type that is sent for a whole request or response.
-pub(super) fn sent(ty: &Type, form: Form) -> TokenStream {
-    whole(ty, form).unwrap_or_else(|| quote!(#ty))
-}
-
 /// Returns the name of the runtime function for calls of this kind.
 pub(super) fn shape(method: &Method) -> proc_macro2::Ident {
     format_ident!("{}", method.shape(), span = error_location(method))
@@ -109,7 +115,7 @@ fn error_location(method: &Method) -> Span {
 pub(super) fn carrier(method: &Method, carrier: &TokenStream) -> TokenStream {
     match checked_error(method) {
         Some(error) => {
-            quote_spanned!(error_location(method)=> __rpc::fails_with::<#error, _>(#carrier))
+            quote_spanned!(error_location(method)=> <#error as __rpc::ErrorOfCall>::check(#carrier))
         }
         None => carrier.clone(),
     }
@@ -118,6 +124,9 @@ pub(super) fn carrier(method: &Method, carrier: &TokenStream) -> TokenStream {
 /// Returns the error type of a method if it may be another type than `Status`: a named type, or that of a `Result` from another module, such
 /// as `std::io::Result<T>`.
 pub(super) fn checked_error(method: &Method) -> Option<TokenStream> {
+    if let Response::Alias(ty) = &method.response {
+        return Some(of_alias(ty, "Error"));
+    }
     if let Some(error) = named_error(method) {
         return Some(at(error.span(), error));
     }
@@ -131,8 +140,7 @@ pub(super) fn checked_error(method: &Method) -> Option<TokenStream> {
                         .first()
                         .is_some_and(|first| first.ident != "blixard_rpc") =>
             {
-                let ty = at(ty.span(), ty);
-                Some(quote_spanned!(ty.span()=> <#ty as __rpc::Fallible>::Error))
+                Some(of_alias(ty, "Error"))
             }
             _ => None,
         },
@@ -165,7 +173,7 @@ pub(super) fn own_error(method: &Method) -> Option<&Type> {
 
 /// Returns `E` of `Result<T, E>`.
 fn last_argument(ty: &Type) -> Option<&Type> {
-    let Type::Path(path) = ty else {
+    let Type::Path(path) = peel(ty) else {
         return None;
     };
     let PathArguments::AngleBracketed(arguments) = &path.path.segments.last()?.arguments else {

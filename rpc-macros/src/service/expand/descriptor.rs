@@ -1,13 +1,17 @@
 //! Generates the static descriptor of the service, with one expression for each method.
 
 use proc_macro2::{Literal, TokenStream};
-use quote::quote;
-use syn::ReturnType;
+use quote::{format_ident, quote};
+use syn::{ReturnType, Type};
 
-use super::common;
+use super::{
+    common,
+    ways::{self, Place},
+};
 use crate::{
     attr::MethodSettings,
-    service::model::{Form, Method, Request, Response, Service},
+    service::model::{Method, Request, Response, Service, wire_name},
+    types::last,
 };
 
 /// Generates the statics, and the function of the marker type that returns the descriptor.
@@ -24,36 +28,15 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
         .as_ref()
         .map(|set| quote!(.with_file_descriptor_set(#set)));
     let deprecated = service.deprecated().then(|| quote!(.with_deprecated()));
-    let has_errors = service
-        .methods
-        .iter()
-        .any(|it| common::own_error(it).is_some());
-    let no_detail = has_errors.then(|| {
-        quote!(
-            use __rpc::NoDetail as _;
-        )
+    let methods = service.methods.iter().map(|method| {
+        let (cfgs, described) = (
+            &method.cfgs,
+            common::readings(method, |it| describe(service, it)),
+        );
+        quote!(#(#cfgs)* #described)
     });
-    let is_either = |method: &Method| {
-        matches!(
-            &method.request,
-            Request::Message {
-                form: Form::Either,
-                ..
-            }
-        ) || matches!(&method.response, Response::Message(_, Form::Either))
-    };
-    let pick = service.methods.iter().any(is_either).then(|| {
-        quote!(
-            use __rpc::FieldPick as _;
-        )
-    });
-    let methods = service
-        .methods
-        .iter()
-        .map(|method| describe(service, method));
     quote! {
-        #no_detail
-        #pick
+        use __rpc::Otherwise as _;
         static __SERVICE: __rpc::ServiceDescriptor =
             __rpc::service(#full_name, #docs, __METHODS) #set #deprecated;
         static __METHODS: &[__rpc::MethodDescriptor] =
@@ -69,33 +52,43 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
 
 /// Generates the descriptor of a method: path, messages and settings.
 fn describe(service: &Service, method: &Method) -> TokenStream {
-    let Method {
-        cfgs,
-        docs,
-        settings,
-        ..
-    } = method;
-    let shape = common::shape(method);
+    let Method { docs, settings, .. } = method;
     let path = format!("/{}/{}", service.full_name, method.name);
-    let request = match &method.request {
-        Request::Unit => quote!(()),
-        Request::Message { ty, form, .. } => common::sent(ty, *form),
-        Request::Stream { item, .. } => quote!(#item),
-        Request::Fields(_) => {
+    let whole = |ty: &Type| {
+        let way = ways::of(service, method, ty, Place::Whole);
+        (quote!(#ty), way)
+    };
+    let (request, way) = match &method.request {
+        Request::Unit => (quote!(()), quote!(__rpc::MESSAGE)),
+        Request::Message { ty, .. } => whole(ty),
+        Request::Stream { item, beside, .. } if beside.is_empty() => whole(item),
+        Request::Fields(_) | Request::Stream { .. } => {
             let request = service.request(method);
-            quote!(#request)
+            (quote!(#request), quote!(__rpc::MESSAGE))
         }
+    };
+    let request = match settings.no_side_effects {
+        Some(_) => quote!(<#request as __rpc::Transferable<{ #way }>>::WITHOUT_EFFECTS),
+        None => quote!(<#request as __rpc::Transferable<{ #way }>>::PART),
     };
     let response = match &method.response {
         Response::Nothing => None,
-        Response::Message(ty, form) => Some(common::sent(ty, *form)),
-        Response::Stream(ty) => Some(quote!(#ty)),
+        Response::Message(ty) | Response::Stream(ty) => Some(whole(ty)),
+        Response::Alias(ty) => Some(whole(&Type::Verbatim(common::of_alias(ty, "Value")))),
     };
-    let messages = match &response {
-        Some(response) => quote!(#request, #response),
-        None => request,
+    let created = match (response, &method.signature.output) {
+        (Some((response, way)), ReturnType::Type(_, output)) => {
+            let shape = format_ident!("{}", wire_name(&common::shape(method)));
+            let pick = quote!(__rpc::Pick::<#output>);
+            // The `.proto` files of the releases do not have the error of a generic alias.
+            let is_declared = common::own_error(method).is_some()
+                || last(output).is_some_and(|it| it.arguments.is_none());
+            let error = is_declared.then(|| quote!(.with_error(#pick::ERROR)));
+            let response = quote!(__rpc::with_errors(#pick::ERROR, #pick::ITEM_ERROR, <#response as __rpc::Transferable<{ #way }, _, _>>::PART));
+            quote!(__rpc::method(#path, __rpc::Shape::#shape, #request, #response) #error)
+        }
+        _ => quote!(__rpc::oneway(#path, #request)),
     };
-    let more_errors = response.and_then(|it| more_errors(method, &it));
     let docs = (!docs.is_empty()).then(|| quote!(.with_docs(#docs)));
     let argument = match &method.request {
         Request::Message {
@@ -106,28 +99,13 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
         _ => None,
     };
     let deprecated = method.deprecated().then(|| quote!(.with_deprecated()));
-    let error = common::own_error(method)
-        .map(|error| quote!(.with_error(__rpc::ErrorOf::<#error>::DETAIL)));
-    let no_side_effects = settings
-        .no_side_effects
-        .as_ref()
-        .map(|_| quote!(.with_no_side_effects::<#messages>()));
     let settings = with_settings(settings);
-    quote!(#(#cfgs)* __rpc::#shape::<#messages>(#path) #docs #argument #error #more_errors #no_side_effects #settings #deprecated)
-}
-
-/// Names the errors that the signature does not spell out: that of an alias of `Result`, and that of a stream.
-fn more_errors(method: &Method, response: &TokenStream) -> Option<TokenStream> {
-    let ReturnType::Type(_, output) = &method.signature.output else {
-        return None;
-    };
-    let is_needed =
-        common::own_error(method).is_none() || matches!(method.response, Response::Stream(_));
-    is_needed.then(|| quote!(.with_response(__rpc::of!(#response, #output))))
+    quote!(#created #docs #argument #settings #deprecated)
 }
 
 fn with_settings(settings: &MethodSettings) -> TokenStream {
-    let idempotent = settings.idempotent.then(|| quote!(.with_idempotent()));
+    let idempotent = (settings.idempotent || settings.no_side_effects.is_some())
+        .then(|| quote!(.with_idempotent()));
     let deadline = settings.deadline.map(|deadline| {
         let duration = if deadline.subsec_nanos() == 0 {
             let seconds = Literal::u64_unsuffixed(deadline.as_secs());

@@ -8,8 +8,10 @@ mod client;
 mod common;
 mod descriptor;
 mod fallback;
+mod requests;
 mod server;
 mod service;
+mod ways;
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -21,7 +23,7 @@ use crate::service::model::Service;
 /// Generates the complete expansion of `#[iroh_service]`.
 pub(crate) fn service(service: &Service) -> TokenStream {
     let item = service::item(service);
-    let requests = service::requests(service);
+    let requests = requests::requests(service);
     let names = service::names(
         &service.vis,
         &service.ident,

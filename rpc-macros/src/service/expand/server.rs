@@ -66,7 +66,9 @@ pub(super) fn server(service: &Service) -> TokenStream {
 /// Returns the `mut` that `call` needs, and the `match` for the methods at these positions.
 fn dispatch(service: &Service, positions: Range<usize>) -> (Option<TokenStream>, TokenStream) {
     let methods = &service.methods[positions.clone()];
-    let with_context = methods.iter().any(|method| method.context.is_some());
+    let is_changed = methods.iter().any(|it| {
+        it.context.is_some() || it.is_lent() && matches!(it.request, Request::Stream { .. })
+    });
     let arms =
         (methods.iter().zip(positions)).map(|(method, position)| arm(service, method, position));
     let body = quote! {
@@ -75,7 +77,7 @@ fn dispatch(service: &Service, positions: Range<usize>) -> (Option<TokenStream>,
             _ => call.unimplemented(),
         }
     };
-    (with_context.then(|| quote!(mut)), body)
+    (is_changed.then(|| quote!(mut)), body)
 }
 
 /// Distributes the methods over several functions.
@@ -105,8 +107,6 @@ fn dispatch_in_parts(service: &Service, ident: &Ident) -> TokenStream {
 
 fn arm(service: &Service, method: &Method, position: usize) -> TokenStream {
     let cfgs = &method.cfgs;
-    let shape = common::shape(method);
-    let function = &method.signature.ident;
     let index = common::index(service, position);
     let conditional = service.methods[..position]
         .iter()
@@ -116,41 +116,62 @@ fn arm(service: &Service, method: &Method, position: usize) -> TokenStream {
     } else {
         index
     };
-    let (request, arguments) = match &method.request {
-        Request::Unit => (quote!(()), quote!()),
-        Request::Fields(fields) => {
-            let ty = service.request(method);
-            let names = fields.iter().map(|Field { name, .. }| name);
-            (quote!(request: #ty), quote!(#(request.#names),*))
+    let serve = common::readings(method, |it| serve(service, it));
+    quote!(#(#cfgs)* #pattern => { #serve })
+}
+
+/// Generates the statements that serve a call.
+fn serve(service: &Service, method: &Method) -> TokenStream {
+    let (shape, function, ty) = (
+        common::shape(method),
+        &method.signature.ident,
+        service.request(method),
+    );
+    let fields = method.fields().iter().map(|Field { name, borrowed, .. }| {
+        let reference = borrowed.as_ref().map(|_| quote!(&));
+        quote!(#reference request.#name)
+    });
+    let (mut before, mut arguments) = (TokenStream::new(), Vec::from_iter(fields));
+    let request = match &method.request {
+        Request::Unit => quote!(()),
+        Request::Fields(_) => quote!(request: #ty),
+        Request::Message {
+            ty,
+            borrowed: Some(_),
+            ..
+        } => {
+            arguments.push(quote!(&request));
+            quote!(request: #ty)
         }
-        Request::Message { ty, form, .. } => match common::whole(ty, *form) {
-            Some(whole) => (quote!(request: #whole), quote!(request.0)),
-            None => (quote!(request), quote!(request)),
-        },
-        Request::Stream { .. } => (quote!(request), quote!(request)),
-    };
-    let (context, cx) = match &method.context {
-        Some(_) => {
-            let cx = common::context(method, "from_context", quote!(cx));
-            (Some(quote!(let cx = &call.context();)), Some(quote!(#cx,)))
+        Request::Stream { position, .. } if method.is_lent() => {
+            let [first, item] = [quote!(Arguments), quote!(Item)]
+                .map(|it| quote!(|part| match part { #ty::#it(value) => __rpc::Some(value), _ => __rpc::None }));
+            before = quote!(let request = call.arguments(#first).await?;);
+            arguments.insert(*position, quote!(__rpc::unwrap_items(parts, #item)));
+            quote!(parts)
         }
-        None => (None, None),
+        Request::Message { .. } | Request::Stream { .. } => {
+            arguments.push(quote!(request));
+            quote!(request)
+        }
     };
-    let answer = quote!(target.#function(#cx #arguments));
-    let whole = match &method.response {
-        Response::Message(ty, form) => common::whole(ty, *form),
-        _ => None,
-    };
-    let handler = match whole {
-        Some(whole) => quote!(|#request| async move { #answer.await.map(#whole) }),
-        None => quote!(|#request| #answer),
-    };
-    let carrier = common::carrier(method, &quote!(call));
-    let call = quote_spanned!(shape.span()=> #carrier.#shape(#handler).await);
-    match context {
-        Some(context) => quote!(#(#cfgs)* #pattern => { #context #call }),
-        None => quote!(#(#cfgs)* #pattern => #call,),
+    if method.context.is_some() {
+        before.extend(quote!(let cx = &call.context();));
+        arguments.insert(0, common::context(method, &quote!(_), quote!(cx)));
     }
+    let mut answer = quote!(target.#function(#(#arguments),*));
+    if let Response::Alias(ty) = &method.response {
+        let convert = common::of_alias(ty, "into_result");
+        answer = quote!(async move { #convert(#answer.await) });
+    } else if method.is_lent() {
+        // The future owns the values that the handler borrows.
+        answer = quote!(async move { #answer.await });
+    }
+    let (carrier, handler) = (
+        common::carrier(method, &quote!(call)),
+        quote!(|#request| #answer),
+    );
+    quote_spanned!(shape.span()=> #before #carrier.#shape(#handler).await)
 }
 
 /// Maximum number of methods that one function dispatches. The time to check a function grows with the square of its `await`s.

@@ -1,11 +1,11 @@
-//! Generates the trait, the requests that consist of arguments, and the types of the client, the server and the marker.
+//! Generates the trait, and the types of the client, the server and the marker.
 
 use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Attribute, Ident, Visibility, ext::IdentExt};
 
 use super::common;
-use crate::service::model::{self, Field, Method, Request, Service};
+use crate::service::model::{self, Method, Service};
 
 /// Generates the trait as written, except for `async fn`.
 pub(super) fn item(service: &Service) -> TokenStream {
@@ -29,41 +29,6 @@ pub(super) fn item(service: &Service) -> TokenStream {
             #(#methods)*
         }
     }
-}
-
-/// Generates the request messages of methods with several arguments or with a tagged argument.
-pub(super) fn requests(service: &Service) -> impl Iterator<Item = TokenStream> {
-    service.methods.iter().filter_map(|method| {
-        let Request::Fields(fields) = &method.request else {
-            return None;
-        };
-        let Service { vis, ident, .. } = service;
-        let (cfgs, allow) = (&method.cfgs, common::allow(service));
-        let name = service.request(method);
-        // The link to the method is for rustdoc. The text in the `.proto` file does not contain it.
-        let docs = format!(
-            "The request of [`{}`]({}::{}).",
-            method.name,
-            ident.unraw(),
-            method.signature.ident.unraw()
-        );
-        // The name in protobuf begins with the name of the service. The name in Rust begins with the name of the trait.
-        let in_protobuf = format!("{}{}Request", service.wire_name(), method.name);
-        let proto_name = (name.unraw() != in_protobuf).then(|| quote!(#[proto_name(#in_protobuf)]));
-        let fields = fields.iter().map(
-            |Field {
-                 name, ty, attrs, ..
-             }| quote!(#(#attrs)* #[doc = ""] #vis #name: #ty),
-        );
-        Some(quote! {
-            #(#cfgs)*
-            #[doc = #docs]
-            #allow
-            #[::blixard_rpc::message]
-            #proto_name
-            #vis struct #name { #(#fields,)* }
-        })
-    })
 }
 
 /// Generates the types of the client, the server and the marker.

@@ -14,14 +14,23 @@ pub(super) struct Arguments {
 /// Argument that is sent.
 pub(super) struct Argument {
     pub(super) ident: Ident,
+    /// The owned type.
     pub(super) ty: Type,
+    /// `T` of an argument `&T`.
+    pub(super) borrowed: Option<Type>,
     pub(super) tag: Option<(u32, Attribute)>,
     /// Attributes that belong to the field of the request.
     pub(super) attrs: Vec<Attribute>,
 }
 
 /// Parses the arguments, and removes the attributes that belong to fields of the request from the signature.
-pub(super) fn arguments(signature: &mut Signature, has_body: bool, errors: &Errors) -> Arguments {
+/// With `has_alias`, the first argument is the context whatever the name of its type.
+pub(super) fn arguments(
+    signature: &mut Signature,
+    has_body: bool,
+    has_alias: bool,
+    errors: &Errors,
+) -> Arguments {
     let mut out = Arguments {
         context: None,
         others: Vec::new(),
@@ -31,9 +40,7 @@ pub(super) fn arguments(signature: &mut Signature, has_body: bool, errors: &Erro
         let FnArg::Typed(argument) = input else {
             continue;
         };
-        if is_context(argument, errors)
-            || (first && argument.attrs.is_empty() && types::may_be_context(&argument.ty))
-        {
+        if is_context(argument, errors) || (first && has_alias) {
             let ident = match &*argument.pat {
                 Pat::Wild(wild) => Some(Ident::new("__cx", wild.underscore_token.span)),
                 _ => name(argument, has_body, errors),
@@ -70,13 +77,21 @@ pub(super) fn arguments(signature: &mut Signature, has_body: bool, errors: &Erro
                     errors.at(attr, "`#[rpc(..)]` is not allowed on an argument: set its field number with `#[tag(1)]`, and put other settings on the method");
                 }
             }
+            let (borrowed, owned) = types::borrowed(&argument.ty)
+                .filter(|it| types::stream(&it.0).is_none())
+                .unzip();
             if types::stream(&argument.ty).is_none() {
-                types::check_sendable(&argument.ty, "an argument", errors);
+                types::check_sendable(
+                    borrowed.as_ref().unwrap_or(&argument.ty),
+                    "an argument",
+                    errors,
+                );
             }
             if let Some(ident) = ident {
                 out.others.push(Argument {
                     ident,
-                    ty: (*argument.ty).clone(),
+                    ty: owned.unwrap_or_else(|| (*argument.ty).clone()),
+                    borrowed,
                     tag,
                     attrs,
                 });
@@ -86,6 +101,17 @@ pub(super) fn arguments(signature: &mut Signature, has_body: bool, errors: &Erro
         first = false;
     }
     out
+}
+
+/// Returns `T` of a first argument `&T`, if `T` can be another name of `Context`.
+pub(super) fn possible_alias(signature: &Signature) -> Option<Type> {
+    let FnArg::Typed(first) = signature.inputs.iter().nth(1)? else {
+        return None;
+    };
+    let is_possible = first.attrs.is_empty() && types::may_be_context(&first.ty);
+    types::borrowed(&first.ty)
+        .filter(|_| is_possible)
+        .map(|it| it.0)
 }
 
 /// Returns whether the attribute belongs to the field of the request instead of the argument.

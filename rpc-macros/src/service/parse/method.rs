@@ -2,7 +2,11 @@
 
 use syn::{Attribute, GenericParam, ReceiverKind, ReturnType, Safety, Signature, Type, Visibility};
 
-use super::{arguments::arguments, request::request, types};
+use super::{
+    arguments::{arguments, possible_alias},
+    request::request,
+    types,
+};
 use crate::{
     attr::{self, MethodSettings},
     errors::Errors,
@@ -15,6 +19,25 @@ use crate::{
 
 /// Parses a method. Returns `None` if the method contains a mistake.
 pub(super) fn method(raw: &RawMethod, errors: &Errors) -> Option<Method> {
+    let Some(alias) = possible_alias(&raw.signature) else {
+        return reading(raw, false, errors);
+    };
+    let (of_context, of_data) = (Errors::default(), Errors::default());
+    match (
+        reading(raw, true, &of_context),
+        reading(raw, false, &of_data),
+    ) {
+        (Some(mut method), Some(mut data)) => {
+            data.unless_context = Some(alias);
+            method.as_data = Some(Box::new(data));
+            Some(method)
+        }
+        _ => reading(raw, of_context.len() < of_data.len(), errors),
+    }
+}
+
+/// Parses a method. With `has_alias`, its first argument is the context under another name.
+fn reading(raw: &RawMethod, has_alias: bool, errors: &Errors) -> Option<Method> {
     let before = errors.len();
     attributes(&raw.attrs, errors);
     if !matches!(raw.vis, Visibility::Inherited) {
@@ -38,7 +61,7 @@ pub(super) fn method(raw: &RawMethod, errors: &Errors) -> Option<Method> {
     let mut signature = raw.signature.clone();
     qualifiers(&signature, errors);
     receiver(&signature, errors);
-    let arguments = arguments(&mut signature, raw.body.is_some(), errors);
+    let arguments = arguments(&mut signature, raw.body.is_some(), has_alias, errors);
     let response = response(&signature, &settings, errors);
     let request = request(arguments.others, &settings, errors);
     if errors.len() > before {
@@ -63,6 +86,8 @@ pub(super) fn method(raw: &RawMethod, errors: &Errors) -> Option<Method> {
         request: request?,
         response: response?,
         settings,
+        as_data: None,
+        unless_context: None,
     })
 }
 
@@ -119,7 +144,7 @@ fn qualifiers(signature: &Signature, errors: &Errors) {
     } else if !generics.is_empty() {
         errors.at(
             generics,
-            "a method needs no lifetimes, because all data that is sent is owned: remove them",
+            "a method needs no lifetimes, because its result borrows nothing: remove them",
         );
     }
     if let Some(clause) = &signature.generics.where_clause {
@@ -209,18 +234,17 @@ fn result(ty: &Type, is_async: bool, errors: &Errors) -> Option<Response> {
         return None;
     };
     let Some(&answer) = types::arguments(segment).first() else {
-        errors.at(
-            ty,
-            "the type of the response is missing: write `Result<T>` or `Result<T, E>`",
-        );
-        return None;
+        return Some(Response::Alias(ty.clone()));
     };
     if types::stream(answer).is_some() {
-        types::item(answer, errors).map(Response::Stream)
-    } else {
-        types::check_sendable(answer, "a result", errors);
-        Some(Response::Message(answer.clone(), types::form(answer)))
+        return types::item(answer, errors).map(Response::Stream);
     }
+    types::check_sendable(answer, "a result", errors);
+    Some(if segment.ident == "Result" {
+        Response::Message(answer.clone())
+    } else {
+        Response::Alias(ty.clone())
+    })
 }
 
 /// Attribute that sets the name of a method on the wire.

@@ -7,37 +7,31 @@ use crate::{
     attr::{self, MethodSettings},
     errors::Errors,
     name::{invalid_name, is_proto_name},
-    service::model::{Field, Form, Request},
+    service::model::{Field, Request},
 };
 
 /// Returns the request that consists of `arguments`.
 pub(super) fn request(
-    arguments: Vec<Argument>,
+    mut arguments: Vec<Argument>,
     settings: &MethodSettings,
     errors: &Errors,
 ) -> Option<Request> {
-    let streams = arguments
-        .iter()
-        .filter(|argument| types::stream(&argument.ty).is_some())
-        .collect::<Vec<_>>();
-    if let [stream, more @ ..] = &streams[..] {
-        return match more {
-            [second, ..] => {
-                errors.at(
-                    &second.ty,
-                    "a call has only one stream in each direction: combine the messages in an enum `Either`, and write `Streaming<Either>`",
-                );
-                None
-            }
-            [] if arguments.len() > 1 => {
-                errors.at(
-                    &stream.ty,
-                    "a stream must be the only argument: send the other values in the first message of the stream, or in the metadata",
-                );
-                None
-            }
-            [] => stream_argument(stream, settings, errors),
-        };
+    let is_stream = |argument: &Argument| types::stream(&argument.ty).is_some();
+    if let Some(position) = arguments.iter().position(is_stream) {
+        let stream = arguments.remove(position);
+        if let Some(second) = arguments.iter().find(|it| is_stream(it)) {
+            errors.at(
+                &second.ty,
+                "a call has only one stream in each direction: combine the messages in an enum `Either`, and write `Streaming<Either>`",
+            );
+            return None;
+        }
+        return Some(Request::Stream {
+            beside: fields(arguments, errors),
+            item: Box::new(item(&stream, settings, errors)?),
+            argument: stream.ident,
+            position,
+        });
     }
     if arguments.is_empty() {
         return Some(Request::Unit);
@@ -49,9 +43,8 @@ pub(super) fn request(
     if let [argument] = &arguments[..]
         && argument.tag.is_none()
         && !has(argument, "convert")
-        && let form = types::form(&argument.ty)
         // A list of messages of prost is a field with this attribute.
-        && !(form == Form::Field && has(argument, "prost"))
+        && !(types::is_container(&argument.ty) && has(argument, "prost"))
     {
         for attr in &argument.attrs {
             if attr.path().is_ident("prost") {
@@ -65,19 +58,16 @@ pub(super) fn request(
         return Some(Request::Message {
             argument: argument.ident.clone(),
             ty: Box::new(argument.ty.clone()),
-            form,
+            borrowed: argument.borrowed.clone().map(Box::new),
             field: Some(field).filter(|field| is_proto_name(field)),
             docs: attr::docs(&argument.attrs),
         });
     }
-    fields(arguments, errors)
+    Some(Request::Fields(fields(arguments, errors)))
 }
 
-fn stream_argument(
-    argument: &Argument,
-    settings: &MethodSettings,
-    errors: &Errors,
-) -> Option<Request> {
+/// Returns the type of the items of a stream.
+fn item(argument: &Argument, settings: &MethodSettings, errors: &Errors) -> Option<syn::Type> {
     if let Some((_, attr)) = &argument.tag {
         errors.at(
             attr,
@@ -92,14 +82,11 @@ fn stream_argument(
         );
         return None;
     }
-    Some(Request::Stream {
-        argument: argument.ident.clone(),
-        item: Box::new(types::item(&argument.ty, errors)?),
-    })
+    types::item(&argument.ty, errors)
 }
 
 /// Turns the arguments into fields. As in `#[message]`, a field without a tag gets the tag of the previous field plus 1.
-fn fields(arguments: Vec<Argument>, errors: &Errors) -> Option<Request> {
+fn fields(arguments: Vec<Argument>, errors: &Errors) -> Vec<Field> {
     let mut numbers: Vec<(u32, Ident)> = Vec::new();
     let mut fields: Vec<Field> = Vec::new();
     let mut next = 1;
@@ -133,10 +120,11 @@ fn fields(arguments: Vec<Argument>, errors: &Errors) -> Option<Request> {
             name,
             argument: argument.ident,
             ty: argument.ty,
+            borrowed: argument.borrowed,
             attrs: argument.attrs,
         });
     }
-    Some(Request::Fields(fields))
+    fields
 }
 
 /// Returns the name of an argument's field: the name of the argument without leading underscores, which mark arguments that a default body

@@ -50,6 +50,7 @@ pub(crate) fn service(input: &RawTrait, settings: TokenStream, errors: &Errors) 
         },
         file_descriptor_set: settings.file_descriptor_set,
         without_deref: settings.without_deref,
+        serde: settings.serde,
         methods,
     }
 }

@@ -2,69 +2,47 @@
 //! path counts.
 
 use syn::{
-    PathSegment, Type, TypeImplTrait, TypePath, TypeReference,
+    PathSegment, Type, TypeImplTrait, TypePath, TypeReference, TypeSlice, parse_quote,
+    parse_quote_spanned,
+    spanned::Spanned as _,
     visit::{self, Visit},
 };
 
-use crate::{errors::Errors, service::model::Form, types::last};
+use crate::{errors::Errors, types::last};
 
 pub(super) use crate::types::{arguments, named, peel};
 
-/// Returns whether a whole request or response is a message or a field, according to the name of its type.
-pub(super) fn form(ty: &Type) -> Form {
-    if is_field(ty) {
-        Form::Field
-    } else if EITHER
-        .iter()
-        .chain(&CONTAINERS)
-        .any(|name| named(ty, name).is_some())
-    {
-        Form::Either
-    } else {
-        Form::Message
-    }
-}
-
-fn is_field(ty: &Type) -> bool {
-    if let Type::Array(_) = peel(ty) {
-        return true;
-    }
-    let bytes = named(ty, "Vec").map(arguments);
-    let is_bytes = matches!(bytes.as_deref(), Some([item]) if named(item, "u8").is_some());
+/// Returns whether the type is written as a list, a map or an `Option`.
+pub(super) fn is_container(ty: &Type) -> bool {
     let is_generic = |name| named(ty, name).is_some_and(|it| !arguments(it).is_empty());
-    !is_bytes
-        && (CONTAINERS.into_iter().any(is_generic)
-            || FIELDS.iter().any(|name| named(ty, name).is_some()))
+    ["Vec", "Option", "HashMap", "BTreeMap"]
+        .into_iter()
+        .any(is_generic)
 }
 
-/// Types that cannot be messages if they have parameters. Schemas have messages with these names.
-const CONTAINERS: [&str; 4] = ["Vec", "Option", "HashMap", "BTreeMap"];
-
-/// Types of the language, which cannot be messages.
-const FIELDS: [&str; 7] = ["i8", "i16", "u8", "u16", "usize", "isize", "char"];
-
-/// Names of types without a message that messages can have as well, such as `prost_types::Duration`.
-const EITHER: [&str; 19] = [
-    "Arc",
-    "VecDeque",
-    "HashSet",
-    "BTreeSet",
-    "Duration",
-    "SystemTime",
-    "Timestamp",
-    "DateTime",
-    "Uuid",
-    "IpAddr",
-    "Ipv4Addr",
-    "Ipv6Addr",
-    "SocketAddr",
-    "SocketAddrV4",
-    "SocketAddrV6",
-    "PathBuf",
-    "EndpointId",
-    "EndpointAddr",
-    "PublicKey",
-];
+/// Returns `T` of an argument `&T`, and the type in which the server receives the argument.
+pub(super) fn borrowed(ty: &Type) -> Option<(Type, Type)> {
+    let Type::Reference(TypeReference {
+        lifetime: None,
+        mutability: None,
+        elem,
+        ..
+    }) = peel(ty)
+    else {
+        return None;
+    };
+    let span = elem.span();
+    let owned = match peel(elem) {
+        Type::Slice(TypeSlice { elem, .. }) => parse_quote_spanned!(span=> ::std::vec::Vec<#elem>),
+        _ if named(elem, "str").is_some() => parse_quote!(::std::string::String),
+        // A message can have this name too.
+        _ if named(elem, "Path").is_some() => {
+            parse_quote!(<#elem as ::std::borrow::ToOwned>::Owned)
+        }
+        _ => (**elem).clone(),
+    };
+    Some(((**elem).clone(), owned))
+}
 
 /// Returns `T` of `Streaming<T, E>`. Returns `Some(None)` if the type is a stream without `T`, and `None` if it is not a stream.
 pub(super) fn stream(ty: &Type) -> Option<Option<&Type>> {
@@ -78,12 +56,19 @@ pub(super) fn stream(ty: &Type) -> Option<Option<&Type>> {
     Some(arguments(segment).first().copied())
 }
 
-/// Returns the last segment of a return type that is `Result`, under any name.
+/// Returns the last segment of a return type that may be `Result`, under any name.
 pub(super) fn result(ty: &Type) -> Option<&PathSegment> {
-    named(ty, "Result").or_else(|| unknown_generic(ty).filter(|_| stream(ty).is_none()))
+    let may_be_alias = |last: &&PathSegment| {
+        let is_plain =
+            last.ident == "String" || last.ident.to_string().starts_with(char::is_lowercase);
+        unknown_generic(ty).is_some() || last.arguments.is_none() && !is_plain
+    };
+    last(ty)
+        .filter(may_be_alias)
+        .filter(|_| stream(ty).is_none() && !is_container(ty))
 }
 
-/// Returns whether the type can be `&Context` under another name. The compiler checks this later.
+/// Returns whether the type can be `&Context` under another name.
 pub(super) fn may_be_context(ty: &Type) -> bool {
     let Type::Reference(reference) = peel(ty) else {
         return false;
@@ -92,18 +77,17 @@ pub(super) fn may_be_context(ty: &Type) -> bool {
         let name = last.ident.to_string();
         last.arguments.is_none()
             && name.starts_with(char::is_uppercase)
-            && !["String", "Path", "Self"].contains(&&*name)
+            && !["Context", "String", "Path", "Self"].contains(&&*name)
     };
     reference.mutability.is_none()
         && reference.lifetime.is_none()
         && last(&reference.elem).is_some_and(is_plain)
 }
 
-/// Returns the last segment of a type that has type arguments and whose name is not known. Messages are not generic, so the type is probably
-/// an alias.
+/// Returns the last segment of a type that has type arguments and whose name is not known. It may be an alias.
 fn unknown_generic(ty: &Type) -> Option<&PathSegment> {
     let last = last(ty).filter(|last| !arguments(last).is_empty())?;
-    let mut known = FIELDS.iter().chain(&EITHER).chain(&GENERIC);
+    let mut known = GENERIC.iter();
     known.all(|name| last.ident != name).then_some(last)
 }
 
@@ -181,20 +165,25 @@ impl<'ast> Visit<'ast> for SendableCheck<'_> {
         match owned(&reference.elem) {
             Some(owned) => self.report(
                 reference,
-                format_args!("{what} cannot be borrowed, because it is sent over the network: write `{owned}`"),
+                format_args!("{what} cannot have this reference, because only a whole argument `&T` can be borrowed: write `{owned}`"),
             ),
             None => self.report(
                 reference,
-                format_args!("{what} cannot be borrowed, because it is sent over the network: write the owned type"),
+                format_args!("{what} cannot have this reference, because only a whole argument `&T` can be borrowed: write the owned type"),
             ),
         }
     }
 
     fn visit_lifetime(&mut self, lifetime: &'ast syn::Lifetime) {
+        if lifetime.ident == "static" {
+            return;
+        }
         let what = self.what;
         self.report(
             lifetime,
-            format_args!("{what} cannot be borrowed, because it is sent over the network: write an owned type"),
+            format_args!(
+                "{what} must own its data, because it is sent over the network: write `'static`"
+            ),
         );
     }
 
@@ -241,6 +230,7 @@ pub(super) fn owned(ty: &Type) -> Option<String> {
             let segment = path.path.segments.last()?;
             Some(match segment.ident.to_string().as_str() {
                 "str" => "String".to_owned(),
+                "Path" => "PathBuf".to_owned(),
                 _ => formatted(ty),
             })
         }

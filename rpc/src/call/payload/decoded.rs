@@ -150,7 +150,7 @@ mod tests {
 
     #[tokio::test]
     async fn polling_an_ended_stream_in_a_loop_yields() {
-        let decode = Coding::<Bytes>::OF.decoder();
+        let decode = Coding::<Bytes>::new::<{ crate::message::MESSAGE }>([None; 2]).decoder();
         let mut items = Decoded::new(Body::empty(), Codec::Postcard, 10, "/a/B", decode);
         let yields =
             poll_fn(|cx| Poll::Ready((0..10_000).any(|_| items.poll_next(cx, drop).is_pending())));

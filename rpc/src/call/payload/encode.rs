@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use crate::codec::Codec;
 use crate::size_limits::{METADATA_ADVICE, SizeLimits, message_advice};
 use crate::{
-    message::Message,
+    message::{Encode, Whole},
     metadata::Metadata,
     method::{AnyCoding, MethodDescriptor},
     proto::encoded_limit_bytes,
@@ -30,7 +30,7 @@ thread_local! {
 
 /// Functions that encode and decode messages of type `T`.
 ///
-/// Each method descriptor holds one type-erased `Coding` for its requests and one for its responses. The bound `T: Message` is therefore
+/// Each method descriptor holds one type-erased `Coding` for its requests and one for its responses. The bound of `T` is therefore
 /// checked only where the descriptor is created, and the compiler reports a type that is not a message once instead of once for the client
 /// and once for the server.
 pub(crate) struct Coding<T> {
@@ -38,25 +38,39 @@ pub(crate) struct Coding<T> {
     encode_owned: fn(T, Codec, usize, &str) -> Result<Bytes>,
     append: fn(&T, Codec, usize, &str, &mut BytesMut) -> Result<Option<Bytes>>,
     decode: Decode<T>,
+    /// For a response, a `fn(Status) -> E` for each error enum of the method.
+    errors: [Option<&'static AnyCoding>; 2],
 }
 
 /// Decodes a message. The arguments are the encoded message, its codec, the size limit in bytes, and the path of the method.
 pub(crate) type Decode<T> = fn(Bytes, Codec, usize, &str) -> Result<T>;
 
-impl<T: Message> Coding<T> {
-    /// Functions for messages of type `T`.
-    pub(super) const OF: &'static Self = &Self {
-        encode: encode::<T>,
-        encode_owned: encode_owned::<T>,
-        append: append::<T>,
-        decode: decode::<T>,
-    };
-
-    /// The same functions with their type erased, as stored in a descriptor.
-    pub(crate) const ERASED: &'static AnyCoding = Self::OF;
-}
-
 impl<T: 'static> Coding<T> {
+    /// Returns the functions for messages that are sent in this way.
+    pub(crate) const fn new<const WAY: u8>(errors: [Option<&'static AnyCoding>; 2]) -> Self
+    where
+        T: Whole<WAY>,
+    {
+        Self {
+            encode: encode::<T, WAY>,
+            encode_owned: encode_owned::<T, WAY>,
+            append: append::<T, WAY>,
+            decode: decode::<T, WAY>,
+            errors,
+        }
+    }
+
+    /// Returns the function that converts a status into the error for the caller. `From<Status>` is not sufficient: with `#[from]`,
+    /// thiserror implements it without a look at the detail.
+    pub(crate) fn error<E: From<Status> + 'static>(&self) -> fn(Status) -> E {
+        let own = self
+            .errors
+            .iter()
+            .flatten()
+            .find_map(|it| it.downcast_ref().copied());
+        own.unwrap_or(Status::returned)
+    }
+
     /// Returns the functions for the requests of a method.
     pub(crate) fn of_requests(method: &MethodDescriptor) -> &'static Self {
         Self::of(method.request_coding)
@@ -137,7 +151,12 @@ impl<T: 'static> Coding<T> {
     }
 }
 
-fn encode<M: Message>(message: &M, codec: Codec, limit_bytes: usize, path: &str) -> Result<Bytes> {
+pub(crate) fn encode<M: Encode<WAY> + ?Sized, const WAY: u8>(
+    message: &M,
+    codec: Codec,
+    limit_bytes: usize,
+    path: &str,
+) -> Result<Bytes> {
     if let Some(encoded) = message.encoded(codec) {
         check_content(encoded.len(), limit_bytes, path)?;
         return Ok(encoded.clone());
@@ -159,7 +178,7 @@ fn encode<M: Message>(message: &M, codec: Codec, limit_bytes: usize, path: &str)
     Ok(message)
 }
 
-fn encode_owned<M: Message>(
+fn encode_owned<M: Whole<WAY>, const WAY: u8>(
     message: M,
     codec: Codec,
     limit_bytes: usize,
@@ -174,7 +193,7 @@ fn encode_owned<M: Message>(
     }
 }
 
-fn append<M: Message>(
+fn append<M: Encode<WAY> + ?Sized, const WAY: u8>(
     message: &M,
     codec: Codec,
     limit_bytes: usize,
@@ -208,7 +227,12 @@ fn append<M: Message>(
     Ok(None)
 }
 
-fn decode<M: Message>(bytes: Bytes, codec: Codec, limit_bytes: usize, path: &str) -> Result<M> {
+fn decode<M: Whole<WAY>, const WAY: u8>(
+    bytes: Bytes,
+    codec: Codec,
+    limit_bytes: usize,
+    path: &str,
+) -> Result<M> {
     let len_bytes = bytes.len();
     check_size(len_bytes, limit_bytes, path)?;
     let message = M::decode(codec, bytes).map_err(|status| of_method(path, status))?;
@@ -249,7 +273,7 @@ fn check_content(content_bytes: usize, limit_bytes: usize, path: &str) -> Result
 
 /// Checks a message that is `len_bytes` long in `codec`. A message is accepted in both codecs or in neither.
 #[inline]
-fn check_message<M: Message>(
+fn check_message<M: Encode<WAY> + ?Sized, const WAY: u8>(
     message: &M,
     codec: Codec,
     len_bytes: usize,
@@ -263,7 +287,7 @@ fn check_message<M: Message>(
 }
 
 #[cold]
-fn check_long_message<M: Message>(
+fn check_long_message<M: Encode<WAY> + ?Sized, const WAY: u8>(
     message: &M,
     codec: Codec,
     len_bytes: usize,
@@ -377,7 +401,7 @@ mod tests {
 
     /// Checks that a message is accepted when it is sent and when it is received, in both codecs, or rejected when it is sent.
     #[track_caller]
-    fn check<M: Message + Clone + PartialEq + std::fmt::Debug>(
+    fn check<M: crate::Message + Clone + PartialEq + std::fmt::Debug>(
         message: &M,
         limit_bytes: usize,
         passes: bool,

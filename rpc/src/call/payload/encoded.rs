@@ -77,6 +77,12 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
         }
     }
 
+    /// Sets a message that precedes the items.
+    pub(crate) fn after(mut self, first: Option<Bytes>) -> Self {
+        self.next = first.map(|it| Some(Ok(it)));
+        self
+    }
+
     /// Polls for the next message. Takes an item from the stream only when it is called.
     pub(crate) fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
         if let Some(next) = self.next.take() {
@@ -87,7 +93,7 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
         let item = ready!(Pin::new(&mut self.stream).poll_next(cx));
         turn.made_progress();
         Poll::Ready(item.map(|item| {
-            let item = item.map_err(Into::into)?;
+            let item = item.map_err(Status::of_error)?;
             self.coding
                 .encode_owned(item, self.codec, self.limit_bytes, self.path)
         }))
@@ -136,7 +142,7 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
                 match item {
                     Some(Ok(())) if unbatched.is_none() => self.whole_bytes = self.batch.len(),
                     Some(Ok(())) => return self.end_batch(unbatched),
-                    Some(Err(error)) => return self.end_batch(Some(Err(error.into()))),
+                    Some(Err(error)) => return self.end_batch(Some(Err(Status::of_error(error)))),
                     None => return self.end_batch(None),
                 }
             }
@@ -203,7 +209,13 @@ mod tests {
         items: impl Iterator<Item = Result<Bytes>> + Send + 'static,
     ) -> Encoded<Bytes, Status> {
         let stream = Streaming::new(futures_util::stream::iter(items));
-        Encoded::new(stream, Coding::OF, Codec::Postcard, 100_000, "/a/B")
+        Encoded::new(
+            stream,
+            const { &Coding::new::<{ crate::message::MESSAGE }>([None; 2]) },
+            Codec::Postcard,
+            100_000,
+            "/a/B",
+        )
     }
 
     fn small() -> Result<Bytes> {

@@ -17,7 +17,7 @@ pub use body::{Body, BodyStream};
 pub use channel::Sender;
 pub(crate) use compression::{Compressed, Compression};
 pub(crate) use encode::check_size;
-pub(crate) use encode::{Coding, check_metadata};
+pub(crate) use encode::{Coding, check_metadata, encode};
 pub(crate) use encoded::Encoded;
 pub use encoding::Encoding;
 #[cfg(feature = "grpc")]

@@ -14,7 +14,7 @@ use super::{
     Body,
     channel::{Sender, channel, status_or_unwind},
     decoded::Decoded,
-    encode::Decode,
+    encode::Coding,
 };
 use crate::{
     codec::Codec,
@@ -213,13 +213,14 @@ impl<T, E> Streaming<T, E> {
         codec: Codec,
         limit_bytes: usize,
         path: &'static str,
-        decode: Decode<T>,
+        coding: &Coding<T>,
     ) -> Self
     where
+        T: 'static,
         E: From<Status> + 'static,
     {
-        let items = Decoded::new(body, codec, limit_bytes, path, decode);
-        Self::of(Source::Wire(items, Status::returned))
+        let items = Decoded::new(body, codec, limit_bytes, path, coding.decoder());
+        Self::of(Source::Wire(items, coding.error()))
     }
 }
 

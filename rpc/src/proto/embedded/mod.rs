@@ -1,10 +1,14 @@
 //! Values of any serde type inside of a message, in a format of their own.
 
+mod cbor;
 mod meter;
 #[cfg(feature = "json")]
 mod nulled;
 mod wrapper;
 
+pub use cbor::Cbor;
+#[cfg(feature = "transcode")]
+pub(crate) use cbor::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
 pub(crate) use meter::lend;
 pub(crate) use wrapper::EMBEDDED;
 #[cfg(feature = "json")]

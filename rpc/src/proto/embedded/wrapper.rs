@@ -2,7 +2,6 @@
 
 use std::{
     fmt,
-    marker::PhantomData,
     ops::{Deref, DerefMut},
 };
 
@@ -152,7 +151,7 @@ macro_rules! wrapper {
                 self.write().map_or_else(refuse, |bytes| slice(&bytes, out));
             }
 
-            fn take(_: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
+            fn take(input: &mut Input<'_>) -> Result<Self, DecodeError> {
                 let bytes = input.slice()?;
                 lend(input.budget(), || Self::read(bytes))
             }
@@ -177,7 +176,7 @@ macro_rules! wrapper {
                 if input.is_human_readable() {
                     return T::deserialize(input).map(Self);
                 }
-                input.deserialize_newtype_struct(EMBEDDED, FormatVisitor(PhantomData))
+                input.deserialize_newtype_struct(EMBEDDED, FormatVisitor(Self::read))
             }
         }
     };
@@ -187,9 +186,10 @@ macro_rules! wrapper {
 wrapper!(Json as String);
 wrapper!(Postcard as Bytes);
 
-struct FormatVisitor<F>(PhantomData<F>);
+/// Decodes embedded bytes with this function.
+pub(super) struct FormatVisitor<F>(pub(super) fn(&[u8]) -> Result<F, DecodeError>);
 
-impl<'de, F: Format> de::Visitor<'de> for FormatVisitor<F> {
+impl<'de, F> de::Visitor<'de> for FormatVisitor<F> {
     type Value = F;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -197,7 +197,7 @@ impl<'de, F: Format> de::Visitor<'de> for FormatVisitor<F> {
     }
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<F, E> {
-        lend(&mut Budget::for_message(bytes.len()), || F::read(bytes)).map_err(E::custom)
+        lend(&mut Budget::for_message(bytes.len()), || self.0(bytes)).map_err(E::custom)
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, input: D) -> Result<F, D::Error> {

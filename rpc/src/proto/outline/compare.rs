@@ -123,7 +123,20 @@ impl Pair<'_> {
             (Form::Time, _) | (_, Form::Time) if self.types.into_iter().any(is_no_time) => {
                 "the seconds and nanoseconds of a time are read as other fields, or the reverse"
             }
-            (Form::Struct, Form::Choice) | (Form::Choice, Form::Struct)
+            (Form::Standard, other) | (other, Form::Standard)
+                if other != Form::Imported
+                    && (client.form, client.name) != (server.form, server.name) =>
+            {
+                "the fields of the two types have different meanings"
+            }
+            (Form::Tuple, Form::Tuple | Form::Struct) | (Form::Struct, Form::Tuple)
+                if client.members.len() != server.members.len()
+                    && self.types.into_iter().all(has_order) =>
+            {
+                "the numbers of values differ, and without names it is unknown which value was added or removed"
+            }
+            (Form::Struct | Form::Tuple, Form::Choice)
+            | (Form::Choice, Form::Struct | Form::Tuple)
                 if self.types.iter().all(|it| !it.members.is_empty())
                     && (self.types.into_iter().any(has_order) || self.common().count() > 1) =>
             {
@@ -194,11 +207,19 @@ impl Pair<'_> {
 
     /// Returns the pairs of the messages and enums that the common members contain.
     fn inner(&self) -> impl Iterator<Item = [usize; 2]> {
-        self.common().filter_map(|[client, server]| {
-            let values = [client.kind?.value, server.kind?.value];
-            let are_declared = values.iter().all(|it| it.is_declared());
-            are_declared.then(|| values.map(|it| it.declaration))
-        })
+        let kinds = self
+            .common()
+            .filter_map(|[client, server]| Some([client.kind?, server.kind?]));
+        let values = kinds.flat_map(|kinds| {
+            let keys = match kinds.map(|it| it.cardinality) {
+                [Cardinality::Map(client), Cardinality::Map(server)] => Some([client, server]),
+                _ => None,
+            };
+            keys.into_iter().chain([kinds.map(|it| it.value)])
+        });
+        values
+            .filter(|it| it.iter().all(|it| it.is_declared()))
+            .map(|values| values.map(|it| it.declaration))
     }
 
     fn keep_numbers(&self) -> &'static str {
@@ -241,6 +262,7 @@ impl Pair<'_> {
     fn kind(&self, side: usize, kind: FieldKind) -> String {
         let name = |value: ValueKind| match value.nature {
             Nature::Json | Nature::Postcard | Nature::Uuid => format!("{:?}", value.nature),
+            Nature::Digits => "128-bit number".to_owned(),
             Nature::Array(length) => format!("[u8; {length}]"),
             _ if value.is_declared() => {
                 let declaration = &self.outlines[side].types[value.declaration];

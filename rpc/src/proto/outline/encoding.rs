@@ -219,6 +219,7 @@ impl Reader<'_> {
         let mut value = ValueKind::of(Type::try_from(i32::from(byte & 31)).ok()?);
         value.nature = match Nature::PLAIN.get(usize::from(byte >> 5)) {
             Some(nature) => *nature,
+            None if value.proto == Type::String => Nature::Digits,
             None => Nature::Array(self.number()?.try_into().ok()?),
         };
         if value.is_declared() {

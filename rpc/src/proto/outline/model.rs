@@ -60,6 +60,10 @@ pub(crate) enum Form {
     Imported,
     /// `Duration` or `Timestamp`, which have the same fields and another meaning.
     Time,
+    /// A tuple, or a struct or a variant whose fields have no names.
+    Tuple,
+    /// A range or a value in CBOR, whose name gives the fields their meaning.
+    Standard,
 }
 
 impl Form {
@@ -68,13 +72,15 @@ impl Form {
         !matches!(self, Self::Imported | Self::Time) && numbering != Numbering::Wrapped
     }
 
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Unknown,
         Self::Struct,
         Self::Choice,
         Self::Numbers,
         Self::Imported,
         Self::Time,
+        Self::Tuple,
+        Self::Standard,
     ];
 }
 

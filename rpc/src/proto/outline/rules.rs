@@ -107,6 +107,8 @@ pub enum Nature {
     Uuid,
     /// An array of this many bytes, which is not sent if all of them are zero.
     Array(u32),
+    /// A number as text. Each value is sent, and a missing value is zero.
+    Digits,
 }
 
 /// A difference between the declaration of a writer and that of a reader.
@@ -256,14 +258,18 @@ impl ValueKind {
                 // On the wire, a negative number equals a `uint64` from 2^63 on, so no reader can notice that.
                 let is_ambiguous =
                     is_signed != reads_signed && [self.proto, reader.proto].contains(&Type::Uint64);
-                let is_noticed = reader.nature == Nature::Checked && !is_ambiguous;
+                let is_noticed =
+                    matches!(reader.nature, Nature::Checked | Nature::Required) && !is_ambiguous;
                 let change = if is_ambiguous { Change::Sign } else { change };
                 (!fits && !is_noticed).then_some(change)
             }
             // The text of an identifier is not its bytes.
             Some(Change::Utf8)
                 if chosen != Chosen::Both
-                    && matches!(self.nature, Nature::Uuid | Nature::Required) =>
+                    && matches!(
+                        self.nature,
+                        Nature::Uuid | Nature::Required | Nature::Digits
+                    ) =>
             {
                 Some(Change::Meaning)
             }
@@ -278,7 +284,7 @@ impl ValueKind {
     fn misread_empty(self, reader: Self) -> Option<Change> {
         let differs = match (self.nature, reader.nature) {
             (_, Nature::Required) => false,
-            (Nature::Array(_), _) | (_, Nature::Array(_) | Nature::Uuid) => {
+            (Nature::Array(_), _) | (_, Nature::Array(_) | Nature::Uuid | Nature::Digits) => {
                 self.nature != reader.nature
             }
             _ => false,
@@ -303,7 +309,7 @@ impl ValueKind {
 }
 
 impl Nature {
-    /// All natures except `Array`.
+    /// All natures except `Array` and `Digits`, which share a code because their types in protobuf differ.
     pub(super) const PLAIN: [Self; 7] = [
         Self::Protobuf,
         Self::Checked,

@@ -1,4 +1,4 @@
-//! Records: structs, and variants with fields, in protobuf and in serde.
+//! Records: structs, tuples, and variants with fields, in protobuf and in serde.
 //!
 //! `#[message]` generates two functions for a record, which serve all formats: [`Record::emit`] passes the fields to a [`Sink`], and
 //! [`Record::assemble`] takes them from a [`Source`]. The design keeps the compile time of user crates low. Sinks and sources do not depend
@@ -12,6 +12,6 @@ mod serde;
 mod traits;
 
 pub use self::serde::{read_struct, read_variant, write_struct, write_variant};
-pub use protobuf::{put, take};
-pub use traits::{Layout, Record, Sink, Source, Via, filled};
-pub(super) use traits::{record_functions, via};
+pub use protobuf::{merge, put, take, take_variant};
+pub(super) use traits::field_functions;
+pub use traits::{Layout, Record, Sink, Source, filled};

@@ -4,8 +4,11 @@ use bytes::BytesMut;
 use prost::encoding::WireType;
 
 use super::{
-    super::{DecodeError, Input},
-    Layout, Record, Sink, Source, Via,
+    super::{
+        DecodeError, Input,
+        via::{Put, Via},
+    },
+    Layout, Record, Sink, Source,
 };
 
 /// Writes all fields of a record.
@@ -14,12 +17,9 @@ pub fn put<const N: u32, M: Record<N>>(record: &M, out: &mut BytesMut) {
     record.emit(out);
 }
 
-/// Reads fields until the input is empty, and merges them into `old`.
+/// Reads fields until the input is empty.
 #[inline]
-pub fn take<const N: u32, M: Record<N>>(
-    old: Option<M>,
-    input: &mut Input<'_>,
-) -> Result<M, DecodeError> {
+pub fn take<const N: u32, M: Record<N>>(input: &mut Input<'_>) -> Result<M, DecodeError> {
     let mut source = Tagged {
         input,
         layout: M::LAYOUT,
@@ -27,15 +27,44 @@ pub fn take<const N: u32, M: Record<N>>(
         completed: 0,
         error: None,
     };
-    M::assemble(old, &mut source)
+    M::assemble(&mut source)
+}
+
+/// Reads fields until the input is empty, and merges them into `old`.
+pub fn merge<const N: u32, M: Record<N>>(
+    old: &mut M,
+    input: &mut Input<'_>,
+) -> Result<(), DecodeError> {
+    while let Some((tag, wire)) = input.key()? {
+        if let Err(error) = old.merge(tag, wire, input) {
+            return Err(error.within(M::LAYOUT.name, M::LAYOUT.name_of(tag)));
+        }
+    }
+    Ok(())
+}
+
+/// Reads a variant. If `old` is the same variant, extends it and returns `None`.
+pub fn take_variant<const N: u32, M: Record<N>>(
+    old: Option<&mut M>,
+    wire: WireType,
+    input: &mut Input<'_>,
+) -> Result<Option<M>, DecodeError> {
+    let Some(old) = old else {
+        return input.message(wire, take).map(Some);
+    };
+    input.expect(WireType::LengthDelimited, wire)?;
+    input.again::<M>(|input| merge(old, input)).map(|()| None)
 }
 
 impl Sink for BytesMut {
     // prost writes this order too.
-    const BY_TAG: bool = true;
+    #[inline]
+    fn is_by_tag(&self) -> bool {
+        true
+    }
 
     #[inline]
-    fn write<T, V: Via<T>>(&mut self, value: &T, tag: u32) {
+    fn write<T: ?Sized, V: Put<T>>(&mut self, value: &T, tag: u32) {
         V::put(value, tag, self);
     }
 }
@@ -66,7 +95,7 @@ impl<'de> Source<'de> for Tagged<'_, 'de> {
     #[inline]
     fn read<T, V: Via<T>>(&mut self, slot: &mut Option<T>) {
         let (tag, wire) = self.key;
-        if let Err(error) = V::take(slot, wire, self.input) {
+        if let Err(error) = V::fill(slot, wire, self.input) {
             self.error = Some(error.within(self.layout.name, self.layout.name_of(tag)));
         }
     }
@@ -79,7 +108,7 @@ impl<'de> Source<'de> for Tagged<'_, 'de> {
     #[inline]
     fn complete<T, V: Via<T>>(&mut self, slot: &mut Option<T>) {
         if slot.is_none() && self.error.is_none() {
-            match V::finish(None, self.input) {
+            match V::absent(self.input) {
                 Ok(value) => *slot = Some(value),
                 Err(error) => {
                     self.error =

@@ -5,17 +5,24 @@ use std::{fmt, marker::PhantomData};
 use serde::{
     Deserializer, Serialize, Serializer,
     de::{Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor},
-    ser::{SerializeStruct, SerializeStructVariant},
+    ser::{SerializeStruct, SerializeStructVariant, SerializeTupleStruct, SerializeTupleVariant},
 };
 
 use super::{
-    super::serial::{FieldOf, Position, Written},
-    Layout, Record, Sink, Source, Via,
+    super::{
+        serial::{Position, Written},
+        via::{Put, Sent, Via},
+    },
+    Layout, Record, Sink, Source,
 };
 
 /// Writes a struct.
 #[inline]
 pub fn write_struct<M: Record<0>, S: Serializer>(record: &M, out: S) -> Written<S> {
+    if M::IS_TUPLE {
+        let out = out.serialize_tuple_struct(M::LAYOUT.name, M::LAYOUT.fields.len())?;
+        return write_fields(record, Tuple(out));
+    }
     let mut sink = Cursor::of_struct(out, M::LAYOUT)?;
     record.emit(&mut sink);
     sink.end()
@@ -30,8 +37,20 @@ pub fn write_variant<const N: u32, M: Record<N>, S: Serializer>(
     out: S,
 ) -> Written<S> {
     let layout = M::LAYOUT;
+    if M::IS_TUPLE {
+        let out = out.serialize_tuple_variant(layout.name, position, name, layout.fields.len())?;
+        return write_fields(record, TupleVariant(out));
+    }
     let out = out.serialize_struct_variant(layout.name, position, name, layout.fields.len())?;
-    let mut sink = Cursor::new(Variant(out), layout);
+    write_fields(record, Variant(out))
+}
+
+#[inline]
+fn write_fields<const N: u32, M: Record<N>, S: SerializeStruct>(
+    record: &M,
+    out: S,
+) -> Result<S::Ok, S::Error> {
+    let mut sink = Cursor::new(out, M::LAYOUT);
     record.emit(&mut sink);
     sink.end()
 }
@@ -39,6 +58,13 @@ pub fn write_variant<const N: u32, M: Record<N>, S: Serializer>(
 /// Reads a struct.
 #[inline]
 pub fn read_struct<'de, M: Record<0>, D: Deserializer<'de>>(input: D) -> Result<M, D::Error> {
+    if M::IS_TUPLE {
+        return input.deserialize_tuple_struct(
+            M::LAYOUT.name,
+            M::LAYOUT.fields.len(),
+            RecordVisitor(PhantomData),
+        );
+    }
     input.deserialize_struct(M::LAYOUT.name, M::LAYOUT.fields, RecordVisitor(PhantomData))
 }
 
@@ -47,6 +73,9 @@ pub fn read_struct<'de, M: Record<0>, D: Deserializer<'de>>(input: D) -> Result<
 pub fn read_variant<'de, const N: u32, M: Record<N>, A: VariantAccess<'de>>(
     input: A,
 ) -> Result<M, A::Error> {
+    if M::IS_TUPLE {
+        return input.tuple_variant(M::LAYOUT.fields.len(), RecordVisitor(PhantomData));
+    }
     input.struct_variant(M::LAYOUT.fields, RecordVisitor(PhantomData))
 }
 
@@ -99,41 +128,46 @@ impl<S: SerializeStruct> Cursor<S, S::Error> {
 }
 
 impl<S: SerializeStruct> Sink for Cursor<S, S::Error> {
-    const BY_TAG: bool = false;
+    #[inline]
+    fn is_by_tag(&self) -> bool {
+        false
+    }
 
     #[inline]
-    fn write<T, V: Via<T>>(&mut self, value: &T, _: u32) {
+    fn write<T: ?Sized, V: Put<T>>(&mut self, value: &T, _: u32) {
         if let Some(name) = self.advance()
-            && let Err(error) = self
-                .format
-                .serialize_field(name, &FieldOf::<0, V, _>::new(value))
+            && let Err(error) = self.format.serialize_field(name, &Sent::<V, _>::new(value))
         {
             self.error = Some(error);
         }
     }
 }
 
-/// Writes the fields of a variant like those of a struct.
-struct Variant<S>(S);
+/// Declares a type that writes the fields of another kind of record like those of a struct.
+macro_rules! like_struct {
+    ($type:ident: $trait:ident, $name:pat $(=> $passed:ident)?) => {
+        struct $type<S>(S);
 
-impl<S: SerializeStructVariant> SerializeStruct for Variant<S> {
-    type Ok = S::Ok;
-    type Error = S::Error;
+        impl<S: $trait> SerializeStruct for $type<S> {
+            type Ok = S::Ok;
+            type Error = S::Error;
 
-    #[inline]
-    fn serialize_field<T: Serialize + ?Sized>(
-        &mut self,
-        name: &'static str,
-        value: &T,
-    ) -> Result<(), S::Error> {
-        self.0.serialize_field(name, value)
-    }
+            #[inline]
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, $name: &'static str, value: &T) -> Result<(), S::Error> {
+                self.0.serialize_field($($passed,)? value)
+            }
 
-    #[inline]
-    fn end(self) -> Result<S::Ok, S::Error> {
-        self.0.end()
-    }
+            #[inline]
+            fn end(self) -> Result<S::Ok, S::Error> {
+                self.0.end()
+            }
+        }
+    };
 }
+
+like_struct!(Variant: SerializeStructVariant, name => name);
+like_struct!(Tuple: SerializeTupleStruct, _);
+like_struct!(TupleVariant: SerializeTupleVariant, _);
 
 /// Fields without names.
 struct List<A>(A);
@@ -153,7 +187,7 @@ impl<'de, A: SeqAccess<'de>> Source<'de> for Cursor<List<A>, A::Error> {
     #[inline]
     fn complete<T, V: Via<T>>(&mut self, slot: &mut Option<T>) {
         let Some(name) = self.advance() else { return };
-        match self.format.0.next_element::<FieldOf<0, V, T>>() {
+        match self.format.0.next_element::<Sent<V, T>>() {
             Ok(Some(field)) => *slot = Some(field.0),
             Ok(None) => self.error = Some(Error::missing_field(name)),
             Err(error) => self.error = Some(error),
@@ -185,7 +219,7 @@ impl<'de, A: MapAccess<'de>> Source<'de> for Cursor<Map<A>, A::Error> {
     }
 
     fn read<T, V: Via<T>>(&mut self, slot: &mut Option<T>) {
-        self.error = match self.format.0.next_value::<FieldOf<0, V, T>>() {
+        self.error = match self.format.0.next_value::<Sent<V, T>>() {
             Ok(field) => slot
                 .replace(field.0)
                 .map(|_| Error::duplicate_field(self.format.1)),
@@ -221,10 +255,10 @@ impl<'de, const N: u32, M: Record<N>> Visitor<'de> for RecordVisitor<N, M> {
 
     #[inline]
     fn visit_seq<A: SeqAccess<'de>>(self, input: A) -> Result<M, A::Error> {
-        M::assemble(None, &mut Cursor::new(List(input), M::LAYOUT))
+        M::assemble(&mut Cursor::new(List(input), M::LAYOUT))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, input: A) -> Result<M, A::Error> {
-        M::assemble(None, &mut Cursor::new(Map(input, ""), M::LAYOUT))
+        M::assemble(&mut Cursor::new(Map(input, ""), M::LAYOUT))
     }
 }

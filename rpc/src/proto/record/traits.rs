@@ -1,19 +1,28 @@
 //! The traits between a record, the types of its fields, and a format.
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 
-use super::super::{DecodeError, Input, serial::HasField};
+use super::super::{
+    DecodeError, Input,
+    via::{Put, Via},
+};
 
 /// A struct if `N` is 0, and otherwise the variant with the tag `N`.
 pub trait Record<const N: u32>: Sized {
     const LAYOUT: &'static Layout;
 
+    /// Whether the fields have no names in Rust.
+    const IS_TUPLE: bool = false;
+
     /// Passes all fields to `sink`.
     fn emit<S: Sink>(&self, sink: &mut S);
 
-    /// Reads all fields, and merges them into `old`.
-    fn assemble<'de, S: Source<'de>>(old: Option<Self>, source: &mut S) -> Result<Self, S::Error>;
+    /// Reads all fields.
+    fn assemble<'de, S: Source<'de>>(source: &mut S) -> Result<Self, S::Error>;
+
+    /// Reads one field of a further occurrence of the record in protobuf.
+    fn merge(&mut self, tag: u32, wire: WireType, input: &mut Input<'_>)
+    -> Result<(), DecodeError>;
 }
 
 /// The name of a record's type, and its fields in the order of their declaration.
@@ -37,10 +46,10 @@ impl Layout {
 
 /// Writes the fields of a record in one format.
 pub trait Sink {
-    /// Whether the fields are written in the order of their tags instead of the order of their declaration.
-    const BY_TAG: bool;
+    /// Returns whether the fields are written in the order of their tags instead of the order of their declaration.
+    fn is_by_tag(&self) -> bool;
 
-    fn write<T, V: Via<T>>(&mut self, value: &T, tag: u32);
+    fn write<T: ?Sized, V: Put<T>>(&mut self, value: &T, tag: u32);
 }
 
 /// Reads the fields of a record from one format. After an error, it reads nothing more.
@@ -66,28 +75,35 @@ pub trait Source<'de> {
     fn error(&mut self) -> Option<Self::Error>;
 }
 
-/// Stands for the trait by which fields of the type `T` are sent.
-pub trait Via<T>: HasField<0, T> {
-    fn put(value: &T, tag: u32, out: &mut BytesMut);
-    fn take(slot: &mut Option<T>, wire: WireType, input: &mut Input<'_>)
-    -> Result<(), DecodeError>;
-    fn finish(slot: Option<T>, input: &mut Input<'_>) -> Result<T, DecodeError>;
-}
-
 /// Takes the value of a slot that a source has completed without an error.
 #[inline]
 pub fn filled<T>(slot: &mut Option<T>) -> T {
     slot.take().expect("a source fills each slot or fails")
 }
 
-/// Declares the functions that generated code calls, inside a trait of fields. Generated code then needs only that trait, and the compiler
-/// reports an unsuitable type once.
-macro_rules! record_functions {
-    ($via:ty) => {
+/// Declares the content of a trait that selects a [`Via`]. Generated code then needs only that trait, and the compiler reports an
+/// unsuitable type once.
+macro_rules! field_functions {
+    () => {
+        #[doc(hidden)]
+        type Via: Via<Self>;
+
         #[doc(hidden)]
         #[inline]
         fn emit_field<O: $crate::proto::record::Sink>(value: &Self, tag: u32, sink: &mut O) {
-            sink.write::<Self, $via>(value, tag);
+            sink.write::<Self, Self::Via>(value, tag);
+        }
+
+        #[doc(hidden)]
+        #[inline]
+        fn emit_borrowed<B: ?Sized, O: $crate::proto::record::Sink>(
+            value: &B,
+            tag: u32,
+            sink: &mut O,
+        ) where
+            Self::Via: Put<B>,
+        {
+            sink.write::<B, Self::Via>(value, tag);
         }
 
         #[doc(hidden)]
@@ -96,7 +112,7 @@ macro_rules! record_functions {
             slot: &mut Option<Self>,
             source: &mut I,
         ) {
-            source.read::<Self, $via>(slot);
+            source.read::<Self, Self::Via>(slot);
         }
 
         #[doc(hidden)]
@@ -105,45 +121,49 @@ macro_rules! record_functions {
             slot: &mut Option<Self>,
             source: &mut I,
         ) {
-            source.complete::<Self, $via>(slot);
+            source.complete::<Self, Self::Via>(slot);
+        }
+
+        #[doc(hidden)]
+        #[inline]
+        fn take_field(wire: WireType, input: &mut Input<'_>) -> Result<Self, DecodeError> {
+            Self::Via::take(wire, input)
+        }
+
+        #[doc(hidden)]
+        #[inline]
+        fn merge_field(
+            old: &mut Self,
+            wire: WireType,
+            input: &mut Input<'_>,
+        ) -> Result<(), DecodeError> {
+            Self::Via::merge(old, wire, input)
+        }
+
+        #[doc(hidden)]
+        fn field_type(schema: &mut Schema) -> FieldType {
+            <Self::Via as Via<Self>>::field_type(schema)
+        }
+
+        #[doc(hidden)]
+        #[inline]
+        fn write_variant<S: Serializer>(
+            value: &Self,
+            (of, position, name): (&'static str, u32, &'static str),
+            out: S,
+        ) -> Result<S::Ok, S::Error> {
+            let value = $crate::proto::via::Sent::<Self::Via, _>::new(value);
+            out.serialize_newtype_variant(of, position, name, &value)
+        }
+
+        #[doc(hidden)]
+        #[inline]
+        fn read_variant<'de, A: serde::de::VariantAccess<'de>>(input: A) -> Result<Self, A::Error> {
+            Ok(input
+                .newtype_variant::<$crate::proto::via::Sent<Self::Via, Self>>()?
+                .0)
         }
     };
 }
 
-/// Declares the type that stands for a trait of fields.
-macro_rules! via {
-    ($name:ident<$($parameter:ident),*>: $by:path) => {
-        struct $name<$($parameter),*>(std::marker::PhantomData<($($parameter,)*)>);
-
-        impl<T: $by, $($parameter),*> $crate::proto::record::Via<T> for $name<$($parameter),*> {
-            #[inline]
-            fn put(value: &T, tag: u32, out: &mut BytesMut) {
-                <T as $by>::put(value, tag, out);
-            }
-
-            #[inline]
-            fn take(slot: &mut Option<T>, wire: WireType, input: &mut Input<'_>) -> Result<(), DecodeError> {
-                <T as $by>::take(slot, wire, input)
-            }
-
-            #[inline]
-            fn finish(slot: Option<T>, input: &mut Input<'_>) -> Result<T, DecodeError> {
-                <T as $by>::finish(slot, input)
-            }
-        }
-
-        impl<T: $by, $($parameter),*> $crate::proto::serial::HasField<0, T> for $name<$($parameter),*> {
-            #[inline]
-            fn write<S: Serializer>(value: &T, out: S) -> Result<S::Ok, S::Error> {
-                <T as $by>::serialize(value, out)
-            }
-
-            #[inline]
-            fn read<'de, D: Deserializer<'de>>(input: D) -> Result<T, D::Error> {
-                <T as $by>::deserialize(input)
-            }
-        }
-    };
-}
-
-pub(crate) use {record_functions, via};
+pub(crate) use field_functions;

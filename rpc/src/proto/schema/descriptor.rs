@@ -306,8 +306,8 @@ impl File<'_> {
         // Proto3 requires that the first value has the number 0.
         let mut ordered: Vec<&NumberInfo> = numbers.iter().collect();
         ordered.sort_by_key(|number| number.number != 0);
-        let mut values = Vec::new();
-        for (number, at) in ordered.into_iter().zip(0..) {
+        let mut values = Vec::from_iter(zero(name, numbers));
+        for (number, at) in ordered.into_iter().zip(place(values.len())..) {
             self.claim(
                 &format!("{scope}{}", number.name),
                 format!("a variant of {}", entry.rust),
@@ -322,12 +322,18 @@ impl File<'_> {
                 }),
             });
         }
-        let ranges = entry.reserved.numbers.iter().map(|(first, last)| {
-            enum_descriptor_proto::EnumReservedRange {
-                start: Some(*first),
-                end: Some(*last),
-            }
-        });
+        // The value 0 always exists, so it cannot be reserved.
+        let ranges = entry
+            .reserved
+            .numbers
+            .iter()
+            .flat_map(|&(first, last)| [(first, last.min(-1)), (first.max(1), last)]);
+        let ranges = ranges
+            .filter(|(first, last)| first <= last)
+            .map(|(first, last)| enum_descriptor_proto::EnumReservedRange {
+                start: Some(first),
+                end: Some(last),
+            });
         let names = entry.reserved.names.iter();
         let described = EnumDescriptorProto {
             name: Some(name.to_owned()),
@@ -384,7 +390,8 @@ impl File<'_> {
                             self.field("key", 1, Label::Optional, key),
                             self.field("value", 2, Label::Optional, value),
                         ],
-                        options: Some(MessageOptions {
+                        // With other keys, the field is a list of entries, which has the same bytes as a map.
+                        options: is_key(key.proto).then(|| MessageOptions {
                             map_entry: Some(true),
                             ..MessageOptions::default()
                         }),
@@ -627,6 +634,37 @@ fn reserving(message: DescriptorProto, reserved: Reserved) -> DescriptorProto {
             .collect(),
         ..message
     }
+}
+
+/// Returns whether protobuf allows this type as the key of a `map`.
+const fn is_key(of: Type) -> bool {
+    !matches!(
+        of,
+        Type::Bytes | Type::Double | Type::Enum | Type::Float | Type::Message
+    )
+}
+
+/// Returns the value 0 that proto3 requires, for an enum that has none.
+fn zero(of: &str, numbers: &[NumberInfo]) -> Option<EnumValueDescriptorProto> {
+    if numbers.iter().any(|it| it.number == 0) {
+        return None;
+    }
+    let mut name = String::new();
+    for (before, letter) in std::iter::once('_').chain(of.chars()).zip(of.chars()) {
+        if letter.is_ascii_uppercase() && before.is_ascii_lowercase() {
+            name.push('_');
+        }
+        name.push(letter.to_ascii_uppercase());
+    }
+    let mut word = "UNSPECIFIED".to_owned();
+    while numbers.iter().any(|it| it.name.ends_with(&word)) {
+        word.push_str("_ZERO");
+    }
+    Some(EnumValueDescriptorProto {
+        name: Some(format!("{name}_{word}")),
+        number: Some(0),
+        options: None,
+    })
 }
 
 fn deprecated_field(is: bool) -> Option<FieldOptions> {

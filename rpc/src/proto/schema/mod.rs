@@ -18,6 +18,7 @@ mod descriptor_set;
 mod docs;
 mod encoded;
 mod error;
+mod names;
 mod outlines;
 mod print;
 mod set;

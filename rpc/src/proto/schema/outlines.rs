@@ -248,6 +248,17 @@ impl<'a> Builder<'a> {
             Note::Gated(of, name) if of == tag => Some(Name::of(plain(name))),
             _ => None,
         });
+        let (form, name) = if entry.notes.contains(&Note::Standard) {
+            // The arguments of a range are compared as its fields.
+            (
+                Form::Standard,
+                name.split_once("Of").map_or(name, |it| it.0),
+            )
+        } else if entry.notes.contains(&Note::Tuple(tag)) {
+            (Form::Tuple, name)
+        } else {
+            (form, name)
+        };
         Declaration {
             form,
             name: self.outline.name(name),
@@ -282,7 +293,7 @@ impl<'a> Builder<'a> {
     ) -> Member {
         let numbering = if entry.notes.contains(&Note::Chosen(tag, number)) {
             Numbering::Chosen
-        } else if entry.is_list() {
+        } else if entry.is_wrapper() {
             Numbering::Wrapped
         } else {
             Numbering::Order

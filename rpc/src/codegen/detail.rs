@@ -1,30 +1,27 @@
 //! Typed details of a status, for `#[derive(RpcError)]`. Details are always encoded as protobuf, whatever codec the call has.
 
-use std::{
-    any::{TypeId, type_name},
-    fmt::Display,
-    marker::PhantomData,
-};
+use std::any::{TypeId, type_name};
 
 use bytes::BytesMut;
 
 use crate::{
     agreement::ErrorVariant,
-    call::Streaming,
     codec::Codec,
     message::Message,
-    method::ErrorDetail,
-    proto::{Describe, Schema},
+    proto::Schema,
     status::{Detail, Status},
 };
 
 /// An error type whose statuses carry a typed detail. `#[derive(RpcError)]` implements this trait.
-pub trait Detailed {
+pub trait Detailed: Sized + 'static {
     /// The protobuf package of the detail.
     const PACKAGE: &'static str;
 
     /// Adds the detail to `schema` and returns its full name there.
     fn describe(schema: &mut Schema) -> String;
+
+    /// Returns the variant that the status carries, or the variant for other statuses.
+    fn from_status(status: Status) -> Self;
 }
 
 /// The message in which `#[derive(RpcError)]` sends the variants of an enum.
@@ -34,64 +31,6 @@ pub trait ErrorMessage: Message {
 
     /// Returns the name of the variant, and the format string of its message.
     fn variant(&self) -> (&'static str, &'static str);
-}
-
-/// Selects the [`DETAIL`](NoDetail::DETAIL) of a method's error type `E`. The inherent constant exists only if `E` is [`Detailed`], and
-/// takes precedence over the constant of the trait [`NoDetail`].
-#[derive(Debug)]
-pub struct ErrorOf<E>(PhantomData<E>);
-
-impl<E: Detailed> ErrorOf<E> {
-    /// The detail of `E`.
-    pub const DETAIL: Option<ErrorDetail> = Some(ErrorDetail {
-        package: E::PACKAGE,
-        describe: E::describe,
-    });
-}
-
-/// Default for error types that are not [`Detailed`].
-pub trait NoDetail {
-    /// No detail.
-    const DETAIL: Option<ErrorDetail> = None;
-    /// No detail.
-    const OF_ITEMS: Option<ErrorDetail> = None;
-}
-
-impl<E> NoDetail for ErrorOf<E> {}
-
-/// Selects the details of the return type `R` of a method, like [`ErrorOf`]. It also sees through aliases.
-#[derive(Debug)]
-pub struct ErrorsOf<R>(PhantomData<R>);
-
-impl<T, E: Detailed> ErrorsOf<Result<T, E>> {
-    /// The detail of the call's error.
-    pub const DETAIL: Option<ErrorDetail> = ErrorOf::<E>::DETAIL;
-}
-
-impl<T, E, E2: Detailed> ErrorsOf<Result<Streaming<T, E2>, E>> {
-    /// The detail of the error that ends the stream.
-    pub const OF_ITEMS: Option<ErrorDetail> = ErrorOf::<E2>::DETAIL;
-}
-
-impl<R> NoDetail for ErrorsOf<R> {}
-
-/// Describes a response, and names the errors that `MethodDescriptor::error` lacks. That struct cannot get another field.
-pub fn with_errors(
-    schema: &mut Schema,
-    response: Describe,
-    errors: [Option<ErrorDetail>; 2],
-) -> String {
-    let errors = errors.into_iter().flatten();
-    schema
-        .errors
-        .extend(errors.map(|it| (it.package, it.describe)));
-    response(schema)
-}
-
-/// Returns the text of `error`, for the message of its status.
-#[must_use]
-pub fn text(error: &impl Display) -> String {
-    error.to_string()
 }
 
 /// Adds `detail` to `status`. A detail that cannot be encoded is omitted: the code and the message remain.

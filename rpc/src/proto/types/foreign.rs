@@ -1,10 +1,11 @@
-//! Types of the standard library and of other crates that are sent as text, and times of other crates.
+//! Types of the standard library and of other crates that are sent as text or as another value.
 
 use std::{
     any::Any,
     fmt::{self, Write as _},
     marker::PhantomData,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6},
+    num::NonZero,
     path::PathBuf,
     str::FromStr,
 };
@@ -17,8 +18,8 @@ use uuid::Uuid;
 
 #[cfg(any(feature = "chrono", feature = "jiff"))]
 use super::time::UnixTime;
-use super::{
-    DecodeError, Input, Key, Schema, Value, ValueType,
+use crate::proto::{
+    DecodeError, Input, Schema, Value, ValueType,
     encode::{nested, refuse},
     outline::Nature,
 };
@@ -56,7 +57,7 @@ macro_rules! text {
                 });
             }
 
-            fn take(_: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
+            fn take(input: &mut Input<'_>) -> Result<Self, DecodeError> {
                 Text::parse(input.str()?).map_err(DecodeError::malformed)
             }
 
@@ -79,8 +80,6 @@ macro_rules! text {
                 deserializer.deserialize_str(TextVisitor(PhantomData))
             }
         }
-
-        impl Key for $type {}
     };
     ($type:ty, $rust:literal, $what:literal) => {
         text!(
@@ -154,8 +153,8 @@ macro_rules! converted {
                 }
             }
 
-            fn take(_: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
-                let $sent = <$as as Value>::take(None, input)?;
+            fn take(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+                let $sent = <$as as Value>::take(input)?;
                 $from.map_err(DecodeError::malformed)
             }
 
@@ -189,8 +188,20 @@ macro_rules! converted {
 }
 
 converted!(PathBuf, String, |_| ValueType::scalar(Type::String, "String").with(Nature::Defaulted),
-    to(path) path.to_str().map(str::to_owned).ok_or("a path is not UTF-8"),
+    to(path) path.to_str().map(str::to_owned).ok_or(NOT_UTF8),
     from(text) Ok::<_, String>(Self::from(text)));
+
+pub(super) const NOT_UTF8: &str = "a path is not UTF-8";
+
+macro_rules! non_zero {
+    ($($number:ty)*) => {$(
+        converted!(NonZero<$number>, $number, |schema| <$number>::value_type(schema).with(Nature::Required),
+            to(number) Ok::<_, &str>(number.get()),
+            from(number) Self::new(number).ok_or("the number is zero or missing, which its type does not allow"));
+    )*};
+}
+
+non_zero!(i8 i16 i32 i64 i128 isize u8 u16 u32 u64 u128 usize);
 
 #[cfg(feature = "iroh")]
 converted!(iroh::EndpointAddr, String, |_| ValueType::scalar(Type::String, "EndpointAddr").with(Nature::Required),

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
-use super::{
+use crate::proto::{
     DecodeError, Input, Schema, Value, ValueType,
     encode::{key, nested, refuse, varint},
 };
@@ -156,10 +156,13 @@ macro_rules! time {
                 parts.put(out);
             }
 
-            fn take(old: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
-                old.map_or_else(Parts::default, Parts::from)
-                    .take(input)?
-                    .try_into()
+            fn take(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+                Parts::default().take(input)?.try_into()
+            }
+
+            fn merge(old: &mut Self, input: &mut Input<'_>) -> Result<(), DecodeError> {
+                *old = Parts::from(*old).take(input)?.try_into()?;
+                Ok(())
             }
 
             fn absent(_: &mut Input<'_>) -> Result<Self, DecodeError> {
@@ -176,7 +179,7 @@ macro_rules! time {
                     refuse($says);
                     return Err(ser::Error::custom($says));
                 }
-                (seconds, nanos).serialize(serializer)
+                Serialize::serialize(&(seconds, nanos), serializer)
             }
 
             fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -1,12 +1,14 @@
 //! Constructors of descriptors, for generated code. They run in `const` context. The descriptor types are defined in
 //! [`method`](crate::method).
 
-use std::{sync::OnceLock, time::Duration};
+use std::{marker::PhantomData, sync::OnceLock, time::Duration};
 
+use super::pick::MaybeDetailed;
 use crate::{
     call::Coding,
-    message::{Message, fingerprint},
-    method::{ErrorDetail, MethodDescriptor, Priority, ServiceDescriptor, Shape},
+    message::{MESSAGE, Whole, fingerprint},
+    method::{AnyCoding, ErrorDetail, MethodDescriptor, Priority, ServiceDescriptor, Shape},
+    proto::{Describe, Schema},
 };
 
 /// Creates the descriptor of a service. `methods` must come from the function [`methods`].
@@ -42,40 +44,96 @@ pub const fn methods<const N: usize>(
     methods
 }
 
-/// Creates the descriptor of a unary method.
-#[must_use]
-pub const fn unary<Q: Message, R: Message>(path: &'static str) -> MethodDescriptor {
-    method::<Q, R>(path, Shape::Unary)
+/// The type of the requests or of the responses of a method. `E` names the error enums that accompany responses.
+#[derive(Debug)]
+pub struct Part<E = ((), ())> {
+    coding: &'static AnyCoding,
+    describe: Describe,
+    errors: PhantomData<E>,
 }
 
-/// Creates the descriptor of a method with a stream of responses.
-#[must_use]
-pub const fn server_streaming<Q: Message, R: Message>(path: &'static str) -> MethodDescriptor {
-    method::<Q, R>(path, Shape::ServerStreaming)
+/// A type that a call can carry. Generated code uses constants, because the compiler would name a function in its errors.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent in a call",
+    label = "not a type that a call can carry",
+    note = "a struct or enum of your own needs `#[message]`",
+    note = "a type with `Serialize` and `Deserialize` is sent with `#[iroh_service(serde)]` before the trait",
+    note = "a type that prost generated needs prost 0.14; a stream is written as `Streaming<T>` in the signature, and not hidden in an alias"
+)]
+pub trait Transferable<const WAY: u8, E = (), E2 = ()> {
+    /// The description of the type.
+    const PART: Part<(E, E2)>;
+
+    /// The same for the request of a method with `#[rpc(no_side_effects)]`. `MethodDescriptor` cannot get a field for this setting.
+    const WITHOUT_EFFECTS: Part<(E, E2)>;
 }
 
-/// Creates the descriptor of a method with a stream of requests.
-#[must_use]
-pub const fn client_streaming<Q: Message, R: Message>(path: &'static str) -> MethodDescriptor {
-    method::<Q, R>(path, Shape::ClientStreaming)
+#[diagnostic::do_not_recommend]
+impl<T: Whole<WAY>, const WAY: u8, E: MaybeDetailed, E2: MaybeDetailed> Transferable<WAY, E, E2>
+    for T
+{
+    const PART: Part<(E, E2)> = Part {
+        coding: &Coding::<T>::new([E::RECEIVE, E2::RECEIVE]),
+        describe: |schema| {
+            add_errors(schema, [E::DETAIL, E2::DETAIL]);
+            T::describe(schema)
+        },
+        errors: PhantomData,
+    };
+
+    const WITHOUT_EFFECTS: Part<(E, E2)> = Part {
+        describe: |schema| {
+            schema.has_no_side_effects = true;
+            T::describe(schema)
+        },
+        ..Self::PART
+    };
 }
 
-/// Creates the descriptor of a method with a stream of requests and a stream of responses.
+/// Lets the compiler infer the errors of a response from constants of `Pick`.
 #[must_use]
-pub const fn bidirectional<Q: Message, R: Message>(path: &'static str) -> MethodDescriptor {
-    method::<Q, R>(path, Shape::Bidirectional)
+pub const fn with_errors<E, E2>(
+    _: PhantomData<E>,
+    _: PhantomData<E2>,
+    response: Part<(E, E2)>,
+) -> Part {
+    Part {
+        coding: response.coding,
+        describe: response.describe,
+        errors: PhantomData,
+    }
+}
+
+// Not generic, so that user crates do not compile it for each type.
+fn add_errors(schema: &mut Schema, errors: [Option<ErrorDetail>; 2]) {
+    let errors = errors.into_iter().flatten();
+    schema
+        .errors
+        .extend(errors.map(|it| (it.package, it.describe)));
 }
 
 /// Creates the descriptor of a one-way method, which has no response.
 #[must_use]
-pub const fn oneway<Q: Message>(path: &'static str) -> MethodDescriptor {
+pub const fn oneway(path: &'static str, sent: Part) -> MethodDescriptor {
     MethodDescriptor {
         oneway: true,
-        ..method::<Q, ()>(path, Shape::Unary)
+        ..method(
+            path,
+            Shape::Unary,
+            sent,
+            <() as Transferable<MESSAGE>>::PART,
+        )
     }
 }
 
-const fn method<Q: Message, R: Message>(path: &'static str, shape: Shape) -> MethodDescriptor {
+/// Creates the descriptor of a method.
+#[must_use]
+pub const fn method(
+    path: &'static str,
+    shape: Shape,
+    request: Part,
+    response: Part,
+) -> MethodDescriptor {
     MethodDescriptor {
         path,
         index: 0,
@@ -90,10 +148,10 @@ const fn method<Q: Message, R: Message>(path: &'static str, shape: Shape) -> Met
         argument: None,
         error: None,
         service: nowhere,
-        request_coding: Coding::<Q>::ERASED,
-        response_coding: Coding::<R>::ERASED,
-        request: Q::describe,
-        response: R::describe,
+        request_coding: request.coding,
+        response_coding: response.coding,
+        request: request.describe,
+        response: response.describe,
     }
 }
 
@@ -135,16 +193,8 @@ impl MethodDescriptor {
     /// Sets the detail of the method's error type, if the type has one.
     #[doc(hidden)]
     #[must_use]
-    pub const fn with_error(mut self, detail: Option<ErrorDetail>) -> Self {
-        self.error = detail;
-        self
-    }
-
-    /// Replaces the description of the response.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_response(mut self, describe: crate::proto::Describe) -> Self {
-        self.response = describe;
+    pub const fn with_error<E: MaybeDetailed>(mut self, _: PhantomData<E>) -> Self {
+        self.error = E::DETAIL;
         self
     }
 
@@ -162,18 +212,6 @@ impl MethodDescriptor {
     pub const fn with_idempotent(mut self) -> Self {
         self.idempotent = true;
         self
-    }
-
-    /// Sets the value of `#[rpc(no_side_effects)]`, for a method with the messages `Q` and `R`. This
-    /// struct cannot get a field, so the description of the request carries the value.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_no_side_effects<Q: Message, R>(mut self) -> Self {
-        self.request = |schema| {
-            schema.has_no_side_effects = true;
-            Q::describe(schema)
-        };
-        self.with_idempotent()
     }
 
     /// Sets the value of `#[rpc(deadline = "..")]`.

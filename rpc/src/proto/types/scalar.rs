@@ -1,29 +1,31 @@
 //! Scalar types that a field can have: numbers, strings, bytes and `()`.
 
-use std::cell::Cell;
+use std::{any::Any, cell::Cell, fmt::Write as _};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encoded_len_varint};
 use prost_types::field_descriptor_proto::Type;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::{
-    DecodeError, Field, FieldType, Input, Key, Schema, Value, ValueType,
-    encode::{slice, varint},
+use crate::proto::{
+    DecodeError, Input, Schema, Value, ValueType,
+    encode::{nested, slice, varint},
     outline::Nature,
 };
 
 macro_rules! scalar {
     ($type:ty, $proto:ident, $wire:ident, $rust:literal,
         put($value:ident, $out:ident) $put:expr,
-        take($input:ident) $take:expr $(, bits $bits:ident)?) => {
+        take($input:ident) $take:expr $(, bits $bits:ident)? $(, nature $nature:ident)? $(; $($more:tt)*)?) => {
         impl Value for $type {
             const WIRE: WireType = WireType::$wire;
 
+            $($($more)*)?
+
             #[inline]
             fn is_default(&self) -> bool {
-                // Minus zero equals zero, but proto3 sends it.
-                (*self)$(.$bits())? == <$type>::default()$(.$bits())?
+                // Minus zero equals zero, but proto3 sends it. Digits are always sent, because "" is no number in other languages.
+                Self::WIRE != WireType::LengthDelimited && (*self)$(.$bits())? == <$type>::default()$(.$bits())?
             }
 
             #[inline]
@@ -33,7 +35,7 @@ macro_rules! scalar {
             }
 
             #[inline]
-            fn take(_: Option<Self>, $input: &mut Input<'_>) -> Result<Self, DecodeError> {
+            fn take($input: &mut Input<'_>) -> Result<Self, DecodeError> {
                 $take
             }
 
@@ -43,7 +45,7 @@ macro_rules! scalar {
             }
 
             fn value_type(_: &mut Schema) -> ValueType {
-                ValueType::scalar(Type::$proto, $rust)
+                ValueType::scalar(Type::$proto, $rust)$(.with(Nature::$nature))?
             }
 
             #[inline]
@@ -97,21 +99,49 @@ scalar!(f32, Float, ThirtyTwoBit, "f32",
 scalar!(f64, Double, SixtyFourBit, "f64",
     put(value, out) out.put_f64_le(value),
     take(input) Ok(Self::from_le_bytes(input.fixed()?)), bits to_bits);
+scalar!(u8, Uint32, Varint, "u8",
+    put(value, out) varint(u64::from(value), out),
+    take(input) narrow(input.varint()?);
+    const IS_BYTE: bool = true;
 
-impl Key for bool {}
-impl Key for i8 {}
-impl Key for i16 {}
-impl Key for i32 {}
-impl Key for i64 {}
-impl Key for u16 {}
-impl Key for u32 {}
-impl Key for u64 {}
-impl Key for isize {}
-impl Key for usize {}
-impl Key for String {}
+    #[inline]
+    fn bytes_of(values: &[u8]) -> &[u8] {
+        values
+    }
+);
+scalar!(i128, String, LengthDelimited, "i128",
+    put(value, out) put_digits(&value, out),
+    take(input) take_digits(input), nature Digits);
+scalar!(u128, String, LengthDelimited, "u128",
+    put(value, out) put_digits(&value, out),
+    take(input) take_digits(input), nature Digits);
 
-/// Schema type of `u8`, which implements [`Field`], but not [`Value`].
-const U8: ValueType = ValueType::scalar(Type::Uint32, "u8");
+fn put_digits(number: &dyn std::fmt::Display, out: &mut BytesMut) {
+    nested(out, |out| {
+        // Writing to a buffer cannot fail.
+        let _ = write!(out, "{number}");
+    });
+}
+
+fn take_digits<N: std::str::FromStr>(input: &mut Input<'_>) -> Result<N, DecodeError> {
+    let digits = input.str()?;
+    digits.parse().map_err(|_| {
+        too_wide(
+            &format_args!("the text \"{digits:.50}\""),
+            std::any::type_name::<N>(),
+        )
+    })
+}
+
+/// Returns `value` as a `U` if both types are the same. The compiler removes the check.
+#[inline]
+pub(crate) fn cast<T: 'static, U: 'static>(value: T) -> Result<U, T> {
+    let mut value = Some(value);
+    let place = (&mut value as &mut dyn Any).downcast_mut::<Option<U>>();
+    place
+        .and_then(Option::take)
+        .ok_or_else(|| value.expect("the value was not taken"))
+}
 
 /// Converts a number to a smaller type.
 #[inline]
@@ -124,92 +154,15 @@ fn too_wide(number: &dyn std::fmt::Display, of: &str) -> DecodeError {
     DecodeError::malformed(format!("{number} is no {of}"))
 }
 
-/// `u8` does not implement [`Value`], so that `Vec<u8>` can be a value that contains bytes instead of a list of numbers.
-impl Field for u8 {
-    #[inline]
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        Field::put(&u32::from(*self), tag, out);
-    }
-
-    #[inline]
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        let mut wide = None;
-        <u32 as Field>::take(&mut wide, wire, input)?;
-        *slot = wide.map(narrow).transpose()?;
-        Ok(())
-    }
-
-    #[inline]
-    fn finish(slot: Option<Self>, _: &mut Input<'_>) -> Result<Self, DecodeError> {
-        Ok(slot.unwrap_or_default())
-    }
-
-    fn field_type(_: &mut Schema) -> FieldType {
-        FieldType::Singular(U8)
-    }
-
-    #[inline]
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_u8(*self)
-    }
-
-    #[inline]
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Deserialize::deserialize(deserializer)
-    }
-}
-
-impl Field for Option<u8> {
-    #[inline]
-    fn put(&self, tag: u32, out: &mut BytesMut) {
-        Field::put(&self.map(u32::from), tag, out);
-    }
-
-    #[inline]
-    fn take(
-        slot: &mut Option<Self>,
-        wire: WireType,
-        input: &mut Input<'_>,
-    ) -> Result<(), DecodeError> {
-        let mut byte = None;
-        <u8 as Field>::take(&mut byte, wire, input)?;
-        *slot = Some(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn finish(slot: Option<Self>, _: &mut Input<'_>) -> Result<Self, DecodeError> {
-        Ok(slot.flatten())
-    }
-
-    fn field_type(_: &mut Schema) -> FieldType {
-        FieldType::Optional(U8)
-    }
-
-    #[inline]
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Serialize::serialize(self, serializer)
-    }
-
-    #[inline]
-    fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Deserialize::deserialize(deserializer)
-    }
-}
-
 macro_rules! delimited {
-    ($type:ty, $proto:ident, $rust:literal, [$($generics:tt)*],
+    ($type:ty, $proto:ident, $rust:literal,
         is_default($this:ident) $is_default:expr,
         as_slice($value:ident) $as_slice:expr,
         take($input:ident) $take:expr,
         absent() $absent:expr,
         serialize($ser_value:ident, $serializer:ident) $serialize:expr,
-        deserialize($deserializer:ident) $deserialize:expr $(, nature() $nature:expr)?) => {
-        impl<$($generics)*> Value for $type {
+        deserialize($deserializer:ident) $deserialize:expr) => {
+        impl Value for $type {
             const WIRE: WireType = WireType::LengthDelimited;
 
             #[inline]
@@ -231,7 +184,7 @@ macro_rules! delimited {
             }
 
             #[inline]
-            fn take(_: Option<Self>, $input: &mut Input<'_>) -> Result<Self, DecodeError> {
+            fn take($input: &mut Input<'_>) -> Result<Self, DecodeError> {
                 $take
             }
 
@@ -241,7 +194,7 @@ macro_rules! delimited {
             }
 
             fn value_type(_: &mut Schema) -> ValueType {
-                ValueType::scalar(Type::$proto, $rust)$(.with($nature))?
+                ValueType::scalar(Type::$proto, $rust)
             }
 
             #[inline]
@@ -258,7 +211,7 @@ macro_rules! delimited {
     };
 }
 
-delimited!(String, String, "String", [],
+delimited!(String, String, "String",
     is_default(this) this.is_empty(),
     as_slice(value) value.as_bytes(),
     take(input) {
@@ -269,35 +222,15 @@ delimited!(String, String, "String", [],
     absent() Self::new(),
     serialize(value, serializer) serializer.serialize_str(value),
     deserialize(deserializer) Deserialize::deserialize(deserializer));
-delimited!(Vec<u8>, Bytes, "bytes", [],
-    is_default(this) this.is_empty(),
-    as_slice(value) value,
-    take(input) {
-        let bytes = input.slice()?;
-        input.budget().charge(bytes.len())?;
-        Ok(bytes.to_vec())
-    },
-    absent() Self::new(),
-    serialize(value, serializer) serializer.serialize_bytes(value),
-    deserialize(deserializer) deserializer.deserialize_byte_buf(BytesVisitor));
-delimited!(Bytes, Bytes, "bytes", [],
+delimited!(Bytes, Bytes, "bytes",
     is_default(this) this.is_empty(),
     as_slice(value) value,
     take(input) input.bytes(),
     absent() Self::new(),
     serialize(value, serializer) serializer.serialize_bytes(value),
     deserialize(deserializer) deserializer.deserialize_newtype_struct(SLICED, SliceVisitor));
-// The length is written although it is fixed, so that the field has the type `bytes` in every language. A different length is an error.
-delimited!([u8; N], Bytes, "bytes", [const N: usize],
-is_default(this) this.iter().all(|byte| *byte == 0),
-as_slice(value) value,
-take(input) exactly(input.slice()?),
-absent() [0; N],
-serialize(value, serializer) serializer.serialize_bytes(value),
-deserialize(deserializer) deserializer.deserialize_bytes(ArrayVisitor),
-nature() Nature::Array(N as u32));
 
-fn exactly<const N: usize>(bytes: &[u8]) -> Result<[u8; N], DecodeError> {
+pub(super) fn exactly<const N: usize>(bytes: &[u8]) -> Result<[u8; N], DecodeError> {
     bytes
         .try_into()
         .map_err(|_| DecodeError::malformed(format!("expected {N} bytes, found {}", bytes.len())))
@@ -331,7 +264,7 @@ impl<'de> de::Visitor<'de> for SliceVisitor {
     }
 }
 
-struct BytesVisitor;
+pub(super) struct BytesVisitor;
 
 impl<'de> de::Visitor<'de> for BytesVisitor {
     type Value = Vec<u8>;
@@ -359,7 +292,7 @@ impl<'de> de::Visitor<'de> for BytesVisitor {
 }
 
 /// Copies bytes directly from the input.
-struct ArrayVisitor<const N: usize>;
+pub(super) struct ArrayVisitor<const N: usize>;
 
 impl<'de, const N: usize> de::Visitor<'de> for ArrayVisitor<N> {
     type Value = [u8; N];
@@ -392,7 +325,7 @@ impl Value for () {
         out.put_u8(0);
     }
 
-    fn take(_: Option<Self>, input: &mut Input<'_>) -> Result<Self, DecodeError> {
+    fn take(input: &mut Input<'_>) -> Result<Self, DecodeError> {
         // Does not count as a level of nesting, because it contains no messages.
         input.within(|input| {
             while let Some((tag, wire)) = input.key()? {

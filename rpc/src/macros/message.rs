@@ -1,0 +1,381 @@
+//! Macros for the parts of a message that do not depend on its fields. A generic type is followed by its parameters and their bounds.
+
+/// Implements `Message` for a type that has `Fields` and `Serial`. With `#[inline]`, the compiler generates only the code that is used.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __message {
+    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+        impl$(<$($generics)*>)? $crate::codegen::Message for $type $(where $($bounds)*)? {
+            #[inline]
+            fn encode(
+                &self,
+                codec: $crate::codegen::Codec,
+                out: &mut $crate::codegen::BytesMut,
+            ) -> $crate::codegen::Result<()> {
+                $crate::codegen::encode(self, codec, out)
+            }
+
+            #[inline]
+            fn other_bytes(
+                &self,
+                codec: $crate::codegen::Codec,
+            ) -> $crate::codegen::Option<$crate::codegen::usize> {
+                $crate::codegen::other_bytes(self, codec)
+            }
+
+            #[inline]
+            fn decode(
+                codec: $crate::codegen::Codec,
+                bytes: $crate::codegen::Bytes,
+            ) -> $crate::codegen::Result<Self> {
+                $crate::codegen::decode(codec, &bytes)
+            }
+
+            #[inline]
+            fn describe(schema: &mut $crate::codegen::Schema) -> $crate::codegen::String {
+                $crate::codegen::describe_value::<Self>(schema)
+            }
+        }
+    };
+}
+
+/// Implements `Value` for a type that has `Fields` and `Serial`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __nested {
+    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+        impl$(<$($generics)*>)? $crate::codegen::Value for $type $(where $($bounds)*)? {
+            const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::LengthDelimited;
+
+            #[inline]
+            fn is_default(&self) -> $crate::codegen::bool {
+                false
+            }
+
+            #[inline]
+            fn put(&self, out: &mut $crate::codegen::BytesMut) {
+                $crate::codegen::proto::put_message(self, out);
+            }
+
+            #[inline]
+            fn take(
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                $crate::codegen::proto::take_message(input)
+            }
+
+            #[inline]
+            fn merge(
+                old: &mut Self,
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<(), $crate::codegen::DecodeError> {
+                $crate::codegen::proto::merge_message(old, input)
+            }
+
+            #[inline]
+            fn absent(
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                $crate::codegen::proto::absent_message(input)
+            }
+
+            $crate::__value_by_serde!(Fields);
+        }
+    };
+}
+
+/// Implements `Value` for a type that is `Numbered` and has `Serial`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __enumeration {
+    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+        impl$(<$($generics)*>)? $crate::codegen::Value for $type $(where $($bounds)*)? {
+            const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::Varint;
+
+            #[inline]
+            fn is_default(&self) -> $crate::codegen::bool {
+                $crate::codegen::proto::check_number(self);
+                $crate::codegen::Numbered::number(self) == 0
+            }
+
+            #[inline]
+            fn put(&self, out: &mut $crate::codegen::BytesMut) {
+                $crate::codegen::proto::check_number(self);
+                $crate::codegen::Value::put(&$crate::codegen::Numbered::number(self), out);
+            }
+
+            #[inline]
+            fn take(
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                $crate::codegen::proto::numbered($crate::codegen::Value::take(input)?)
+            }
+
+            #[inline]
+            fn absent(
+                _: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                $crate::codegen::proto::numbered(0)
+            }
+
+            $crate::__value_by_serde!(Numbered, check_number);
+        }
+    };
+}
+
+/// Implements `Value` for a struct around another value, which is sent like the inner value.
+///
+/// As a field, a list that the declaration names only by an alias is a single value, as in the releases. `$is_list` is true for the others.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __newtype {
+    ($type:ty, $inner:ty, $is_list:literal $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+        impl$(<$($generics)*>)? $crate::codegen::Value for $type $(where $($bounds)*)? {
+            const WIRE: $crate::codegen::WireType = <$inner as $crate::codegen::Value>::WIRE;
+
+            #[inline]
+            fn is_default(&self) -> $crate::codegen::bool {
+                <$inner as $crate::codegen::Value>::is_default(&self.0)
+            }
+
+            #[inline]
+            fn put(&self, out: &mut $crate::codegen::BytesMut) {
+                <$inner as $crate::codegen::Value>::put(&self.0, out);
+            }
+
+            #[inline]
+            fn take(
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                <$inner as $crate::codegen::Value>::take(input).map(Self)
+            }
+
+            #[inline]
+            fn merge(
+                old: &mut Self,
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<(), $crate::codegen::DecodeError> {
+                <$inner as $crate::codegen::Value>::merge(&mut old.0, input)
+            }
+
+            #[inline]
+            fn put_as_field(value: &Self, tag: u32, out: &mut $crate::codegen::BytesMut) {
+                if $is_list || !<$inner as $crate::codegen::Value>::IS_LIST {
+                    return <$inner as $crate::codegen::Value>::put_as_field(&value.0, tag, out);
+                }
+                if !$crate::codegen::Value::is_default(value) {
+                    $crate::codegen::Value::put_always(value, tag, out);
+                }
+            }
+
+            #[inline]
+            fn take_as_field(
+                wire: $crate::codegen::WireType,
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                if $is_list || !<$inner as $crate::codegen::Value>::IS_LIST {
+                    return <$inner as $crate::codegen::Value>::take_as_field(wire, input).map(Self);
+                }
+                $crate::codegen::Sendable::<{ $crate::codegen::PRESENT }>::take_field(wire, input)
+            }
+
+            #[inline]
+            fn merge_as_field(
+                old: &mut Self,
+                wire: $crate::codegen::WireType,
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<(), $crate::codegen::DecodeError> {
+                if $is_list || !<$inner as $crate::codegen::Value>::IS_LIST {
+                    return <$inner as $crate::codegen::Value>::merge_as_field(&mut old.0, wire, input);
+                }
+                $crate::codegen::Sendable::<{ $crate::codegen::PRESENT }>::merge_field(old, wire, input)
+            }
+
+            fn type_as_field(schema: &mut $crate::codegen::Schema) -> $crate::codegen::FieldType {
+                if $is_list || !<$inner as $crate::codegen::Value>::IS_LIST {
+                    return <$inner as $crate::codegen::Value>::type_as_field(schema);
+                }
+                $crate::codegen::FieldType::Singular(<$inner as $crate::codegen::Value>::value_type(schema))
+            }
+
+            #[inline]
+            fn absent(
+                input: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                <$inner as $crate::codegen::Value>::absent(input).map(Self)
+            }
+
+            fn value_type(schema: &mut $crate::codegen::Schema) -> $crate::codegen::ValueType {
+                <$inner as $crate::codegen::Value>::value_type(schema)
+            }
+
+            #[inline]
+            fn serialize<__S: $crate::codegen::serde::Serializer>(
+                &self,
+                serializer: __S,
+            ) -> $crate::codegen::Result<__S::Ok, __S::Error> {
+                <$inner as $crate::codegen::Value>::serialize(&self.0, serializer)
+            }
+
+            #[inline]
+            fn deserialize<'de, __D: $crate::codegen::serde::Deserializer<'de>>(
+                deserializer: __D,
+            ) -> $crate::codegen::Result<Self, __D::Error> {
+                <$inner as $crate::codegen::Value>::deserialize(deserializer).map(Self)
+            }
+        }
+    };
+}
+
+/// Implements `Message` for a type that is a value, so that it can be a whole request or response.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __single {
+    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+        impl$(<$($generics)*>)? $crate::codegen::Message for $type $(where $($bounds)*)? {
+            #[inline]
+            fn encode(
+                &self,
+                _: $crate::codegen::Codec,
+                out: &mut $crate::codegen::BytesMut,
+            ) -> $crate::codegen::Result<()> {
+                $crate::codegen::encode_single::<$crate::codegen::Plain, _>(self, out)
+            }
+
+            #[inline]
+            fn decode(
+                _: $crate::codegen::Codec,
+                bytes: $crate::codegen::Bytes,
+            ) -> $crate::codegen::Result<Self> {
+                $crate::codegen::decode_single::<$crate::codegen::Plain, _>(&bytes)
+            }
+
+            fn describe(schema: &mut $crate::codegen::Schema) -> $crate::codegen::String {
+                $crate::codegen::describe_single::<$crate::codegen::Plain, Self>(schema)
+            }
+        }
+    };
+}
+
+/// Generates the methods of `Value` for serde and the schema.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __value_by_serde {
+    ($kind:ident $(, $check:ident)?) => {
+        #[inline]
+        fn value_type(schema: &mut $crate::codegen::Schema) -> $crate::codegen::ValueType {
+            schema.declare_with::<Self>(
+                <Self as $crate::codegen::$kind>::INFO,
+                <Self as $crate::codegen::$kind>::NOTES,
+            )
+        }
+
+        #[inline]
+        fn serialize<__S: $crate::codegen::serde::Serializer>(
+            &self,
+            serializer: __S,
+        ) -> $crate::codegen::Result<__S::Ok, __S::Error> {
+            $($crate::codegen::proto::$check(self);)?
+            $crate::codegen::serial::Serial::write(self, serializer)
+        }
+
+        #[inline]
+        fn deserialize<'de, __D: $crate::codegen::serde::Deserializer<'de>>(
+            deserializer: __D,
+        ) -> $crate::codegen::Result<Self, __D::Error> {
+            $crate::codegen::serial::Serial::read(deserializer)
+        }
+    };
+}
+
+/// Implements the traits of serde for a message. If the type has them already, the error of the compiler contains the name of this macro.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! set_without_serde_in_message_to_keep_your_own_implementation {
+    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+        impl$(<$($generics)*>)? $crate::codegen::serde::Serialize for $type $(where $($bounds)*)? {
+            fn serialize<__S: $crate::codegen::serde::Serializer>(
+                &self,
+                serializer: __S,
+            ) -> $crate::codegen::serial::Written<__S> {
+                $crate::codegen::Value::serialize(self, serializer)
+            }
+        }
+
+        impl<'de $(, $($generics)*)?> $crate::codegen::serde::Deserialize<'de> for $type $(where $($bounds)*)? {
+            fn deserialize<__D: $crate::codegen::serde::Deserializer<'de>>(
+                deserializer: __D,
+            ) -> $crate::codegen::Result<Self, __D::Error> {
+                $crate::codegen::Value::deserialize(deserializer)
+            }
+        }
+    };
+}
+
+/// Implements the traits of a message with placeholders, for a type whose declaration contains a mistake. The compiler then reports only
+/// the mistake.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __message_stub {
+    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+        impl$(<$($generics)*>)? $crate::codegen::Message for $type $(where $($bounds)*)? {
+            fn encode(
+                &self,
+                _: $crate::codegen::Codec,
+                _: &mut $crate::codegen::BytesMut,
+            ) -> $crate::codegen::Result<()> {
+                ::core::unreachable!()
+            }
+
+            fn decode(
+                _: $crate::codegen::Codec,
+                _: $crate::codegen::Bytes,
+            ) -> $crate::codegen::Result<Self> {
+                ::core::unreachable!()
+            }
+
+            fn describe(_: &mut $crate::codegen::Schema) -> $crate::codegen::String {
+                ::core::unreachable!()
+            }
+        }
+
+        impl$(<$($generics)*>)? $crate::codegen::Value for $type $(where $($bounds)*)? {
+            const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::LengthDelimited;
+
+            fn is_default(&self) -> $crate::codegen::bool {
+                ::core::unreachable!()
+            }
+
+            fn put(&self, _: &mut $crate::codegen::BytesMut) {}
+
+            fn take(
+                _: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                ::core::unreachable!()
+            }
+
+            fn absent(
+                _: &mut $crate::codegen::Input<'_>,
+            ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
+                ::core::unreachable!()
+            }
+
+            fn value_type(_: &mut $crate::codegen::Schema) -> $crate::codegen::ValueType {
+                ::core::unreachable!()
+            }
+
+            fn serialize<__S: $crate::codegen::serde::Serializer>(
+                &self,
+                _: __S,
+            ) -> $crate::codegen::Result<__S::Ok, __S::Error> {
+                ::core::unreachable!()
+            }
+
+            fn deserialize<'de, __D: $crate::codegen::serde::Deserializer<'de>>(
+                _: __D,
+            ) -> $crate::codegen::Result<Self, __D::Error> {
+                ::core::unreachable!()
+            }
+        }
+    };
+}

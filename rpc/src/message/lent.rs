@@ -1,0 +1,123 @@
+//! Encodes borrowed arguments like the request that their owned types form, without creating that request.
+
+use std::path::Path;
+
+use bytes::{BufMut as _, BytesMut};
+
+use super::{
+    codec::{Append, check_written, forget_refused},
+    single::encode_single,
+    whole::{Encode, MESSAGE},
+};
+use crate::{
+    codec::Codec,
+    proto::{
+        field::{Plain, put_nested},
+        record::Sink,
+        via::{Put, Sent},
+    },
+    status::Result,
+};
+
+/// A request whose fields a function writes.
+#[derive(Debug)]
+pub struct Lent<F: Fn(&mut Arguments<'_>)>(pub Layout, pub F);
+
+/// The owned type that a [`Lent`] stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// A struct.
+    Struct,
+    /// A field without a message of its own.
+    Single,
+    /// A struct in the first variant of an enum: the arguments before a stream.
+    FirstVariant,
+}
+
+impl<F: Fn(&mut Arguments<'_>)> Encode<MESSAGE> for Lent<F> {
+    fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()> {
+        forget_refused();
+        let mut written = Ok(());
+        let mut write = |codec, out: &mut BytesMut| {
+            self.1(&mut Arguments {
+                codec,
+                out,
+                written: &mut written,
+            })
+        };
+        match (self.0, codec) {
+            (Layout::Struct, _) => write(codec, out),
+            (Layout::Single, _) => write(Codec::Protobuf, out),
+            (Layout::FirstVariant, Codec::Protobuf) => put_nested(1, out, |out| write(codec, out)),
+            (Layout::FirstVariant, Codec::Postcard) => {
+                out.put_u8(0);
+                write(codec, out);
+            }
+        }
+        check_written(written)
+    }
+
+    fn other_bytes(&self, codec: Codec) -> Option<usize> {
+        let other = match codec {
+            Codec::Protobuf => Codec::Postcard,
+            Codec::Postcard => Codec::Protobuf,
+        };
+        let mut out = BytesMut::new();
+        Encode::<MESSAGE>::encode(self, other, &mut out)
+            .ok()
+            .map(|()| out.len())
+    }
+}
+
+/// Receives the fields of a [`Lent`]. In both codecs, a struct is the sequence of its fields.
+#[derive(Debug)]
+pub struct Arguments<'a> {
+    codec: Codec,
+    out: &'a mut BytesMut,
+    written: &'a mut postcard::Result<()>,
+}
+
+impl Sink for Arguments<'_> {
+    fn is_by_tag(&self) -> bool {
+        self.codec == Codec::Protobuf
+    }
+
+    fn write<T: ?Sized, V: Put<T>>(&mut self, value: &T, tag: u32) {
+        if self.codec == Codec::Protobuf {
+            V::put(value, tag, self.out);
+        } else if self.written.is_ok() {
+            *self.written =
+                postcard::serialize_with_flavor(&Sent::<V, _>::new(value), Append(self.out));
+        }
+    }
+}
+
+impl Encode<MESSAGE> for str {
+    fn encode(&self, _: Codec, out: &mut BytesMut) -> Result<()> {
+        encode_single::<Plain, _>(self, out)
+    }
+
+    fn content_bytes(&self) -> Option<usize> {
+        Some(self.len())
+    }
+}
+
+impl Encode<MESSAGE> for [u8] {
+    fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()> {
+        if codec == Codec::Protobuf {
+            return encode_single::<Plain, _>(self, out);
+        }
+        out.extend_from_slice(self);
+        Ok(())
+    }
+
+    fn content_bytes(&self) -> Option<usize> {
+        Some(self.len())
+    }
+}
+
+impl Encode<MESSAGE> for Path {
+    fn encode(&self, _: Codec, out: &mut BytesMut) -> Result<()> {
+        encode_single::<Plain, _>(self, out)
+    }
+}

@@ -1,0 +1,235 @@
+//! [`Writer`]: encodes the data model of serde as CBOR.
+
+use serde::{Serialize, Serializer, ser};
+
+use super::head::{
+    ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BYTES, FALSE, FLOAT_32, FLOAT_64, MAJOR, MAP, NEGATIVE,
+    NULL, SOME, TEXT, TRUE, UNSIGNED, is_nullish,
+};
+
+/// The text with which a type's `Serialize` has failed.
+pub(super) type Error = serde::de::value::Error;
+type Result<T = ()> = std::result::Result<T, Error>;
+type Name = &'static str;
+
+pub(super) struct Writer(pub(super) Vec<u8>);
+
+impl Writer {
+    #[inline]
+    fn head(&mut self, major: u8, argument: u64) {
+        if argument < 24 {
+            self.0.push(major | argument as u8);
+        } else {
+            self.long_head(major, argument);
+        }
+    }
+
+    fn long_head(&mut self, major: u8, argument: u64) {
+        match argument {
+            ..=0xff => self.fixed(major | 24, [argument as u8]),
+            0x100..=0xffff => self.fixed(major | 25, (argument as u16).to_be_bytes()),
+            0x1_0000..=0xffff_ffff => self.fixed(major | 26, (argument as u32).to_be_bytes()),
+            _ => self.fixed(major | 27, argument.to_be_bytes()),
+        }
+    }
+
+    #[inline]
+    fn fixed<const N: usize>(&mut self, first: u8, bytes: [u8; N]) {
+        self.0.push(first);
+        self.0.extend_from_slice(&bytes);
+    }
+
+    #[inline]
+    fn string(&mut self, major: u8, bytes: &[u8]) {
+        self.head(major, bytes.len() as u64);
+        self.0.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    fn signed(&mut self, number: i128) {
+        match u128::try_from(number) {
+            Ok(number) => self.unsigned(number),
+            Err(_) => self.integer(NEGATIVE, BIG_NEGATIVE, !number as u128),
+        }
+    }
+
+    #[inline]
+    fn unsigned(&mut self, number: u128) {
+        self.integer(UNSIGNED, BIG_UNSIGNED, number);
+    }
+
+    #[inline]
+    fn integer(&mut self, major: u8, tag: u8, argument: u128) {
+        if let Ok(argument) = argument.try_into() {
+            return self.head(major, argument);
+        }
+        self.0.push(tag);
+        self.string(
+            BYTES,
+            &argument.to_be_bytes()[argument.leading_zeros() as usize / 8..],
+        );
+    }
+
+    /// Begins a variant with data, which is a map with one entry.
+    #[inline]
+    fn variant(&mut self, name: Name) -> &mut Self {
+        self.head(MAP, 1);
+        self.string(TEXT, name.as_bytes());
+        self
+    }
+
+    #[inline]
+    fn open(&mut self, major: u8, announced: usize) -> Result<Parts<'_>> {
+        let start = self.0.len();
+        self.head(major, announced as u64);
+        Ok(Parts {
+            head: start..self.0.len(),
+            writer: self,
+            announced,
+            count: 0,
+        })
+    }
+
+    #[cold]
+    fn correct_head(&mut self, head: std::ops::Range<usize>, count: usize) {
+        let mut correct = Self(Vec::new());
+        correct.head(self.0[head.start] & MAJOR, count as u64);
+        self.0.splice(head, correct.0);
+    }
+}
+
+macro_rules! scalars {
+    ($($($method:ident($type:ty))+ => |$out:ident, $value:ident| $write:expr;)*) => {$($(
+        #[inline]
+        fn $method(self, $value: $type) -> Result {
+            let $out = self;
+            $write;
+            Ok(())
+        }
+    )+)*};
+}
+
+macro_rules! containers {
+    ($($type:ident: $method:ident($($argument:tt: $of:ty),*) => $major:ident, $len:expr $(, $variant:ident)?;)*) => {$(
+        type $type = Parts<'a>;
+
+        #[inline]
+        fn $method(self, $($argument: $of),*) -> Result<Parts<'a>> {
+            self$(.variant($variant))?.open($major, $len)
+        }
+    )*};
+}
+
+impl<'a> Serializer for &'a mut Writer {
+    type Ok = ();
+    type Error = Error;
+
+    scalars! {
+        serialize_bool(bool) => |out, value| out.0.push(if value { TRUE } else { FALSE });
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) => |out, value| out.signed(value.into());
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) => |out, value| out.unsigned(value.into());
+        serialize_i128(i128) => |out, value| out.signed(value);
+        serialize_u128(u128) => |out, value| out.unsigned(value);
+        serialize_f32(f32) => |out, value| out.fixed(FLOAT_32, value.to_be_bytes());
+        serialize_f64(f64) => |out, value| out.fixed(FLOAT_64, value.to_be_bytes());
+        serialize_char(char) => |out, value| out.string(TEXT, value.encode_utf8(&mut [0; 4]).as_bytes());
+        serialize_str(&str) => |out, value| out.string(TEXT, value.as_bytes());
+        serialize_bytes(&[u8]) => |out, value| out.string(BYTES, value);
+        serialize_unit_struct(Name) => |out, _name| out.0.push(NULL);
+    }
+
+    containers! {
+        SerializeSeq: serialize_seq(len: Option<usize>) => ARRAY, len.unwrap_or(0);
+        SerializeTuple: serialize_tuple(len: usize) => ARRAY, len;
+        SerializeTupleStruct: serialize_tuple_struct(_: Name, len: usize) => ARRAY, len;
+        SerializeTupleVariant: serialize_tuple_variant(_: Name, _: u32, name: Name, len: usize) => ARRAY, len, name;
+        SerializeMap: serialize_map(len: Option<usize>) => MAP, len.unwrap_or(0);
+        SerializeStruct: serialize_struct(_: Name, len: usize) => MAP, len;
+        SerializeStructVariant: serialize_struct_variant(_: Name, _: u32, name: Name, len: usize) => MAP, len, name;
+    }
+
+    #[inline]
+    fn serialize_none(self) -> Result {
+        self.serialize_unit()
+    }
+
+    #[inline]
+    fn serialize_unit(self) -> Result {
+        self.serialize_unit_struct("")
+    }
+
+    #[inline]
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
+        let start = self.0.len();
+        value.serialize(&mut *self)?;
+        if is_nullish(&self.0[start..]) {
+            self.0.splice(start..start, SOME);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn serialize_unit_variant(self, _: Name, _: u32, name: Name) -> Result {
+        self.serialize_str(name)
+    }
+
+    #[inline]
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result {
+        value.serialize(self)
+    }
+
+    #[inline]
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: Name,
+        _: u32,
+        name: Name,
+        value: &T,
+    ) -> Result {
+        value.serialize(self.variant(name))
+    }
+}
+
+/// An array or a map. Its parts are counted, because a flattened struct announces no length, and JSON lets a handwritten `Serialize`
+/// announce a wrong one.
+pub(super) struct Parts<'a> {
+    writer: &'a mut Writer,
+    head: std::ops::Range<usize>,
+    announced: usize,
+    count: usize,
+}
+
+macro_rules! parts {
+    ($($trait:ident { $($method:ident($($name:ident)?) counts $count:literal)+ })*) => {$(
+        impl ser::$trait for Parts<'_> {
+            type Ok = ();
+            type Error = Error;
+
+            // Inlined, so that the length of a name is a constant.
+            $(#[inline(always)]
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result {
+                self.count += $count;
+                $(self.writer.string(TEXT, $name.as_bytes());)?
+                value.serialize(&mut *self.writer)
+            })+
+
+            #[inline]
+            fn end(self) -> Result {
+                if self.count != self.announced {
+                    self.writer.correct_head(self.head, self.count);
+                }
+                Ok(())
+            }
+        }
+    )*};
+}
+
+parts! {
+    SerializeSeq { serialize_element() counts 1 }
+    SerializeTuple { serialize_element() counts 1 }
+    SerializeTupleStruct { serialize_field() counts 1 }
+    SerializeTupleVariant { serialize_field() counts 1 }
+    SerializeMap { serialize_key() counts 1 serialize_value() counts 0 }
+    SerializeStruct { serialize_field(name) counts 1 }
+    SerializeStructVariant { serialize_field(name) counts 1 }
+}

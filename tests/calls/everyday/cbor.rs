@@ -1,0 +1,278 @@
+//! Any serde type is sent as CBOR, within the limits of its message.
+
+use std::{collections::BTreeMap, fmt::Debug, net::IpAddr};
+
+use blixard_rpc::{
+    Code, Message, Result, Router, Streaming,
+    codec::Codec,
+    iroh_service, message,
+    transcode::{Transcoder, descriptors, find_method},
+};
+use bytes::{Bytes, BytesMut};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+use serde_json::{Value, json};
+use url::Url;
+
+use super::on_each_transport;
+use crate::message::{CODECS, decode, encode};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Job {
+    #[serde(rename = "ID")]
+    id: u128,
+    #[serde(skip)]
+    secret: u8,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    cells: BTreeMap<(i8, i8), Option<Option<()>>>,
+    #[serde(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Target {
+    Host { address: IpAddr },
+    Link { url: Url },
+}
+
+#[iroh_service(serde)]
+trait Jobs {
+    async fn echo(&self, job: Job) -> Result<Job> {
+        Ok(job)
+    }
+    async fn join(&self, base: &Url, others: &[Url], path: &str) -> Result<Vec<Url>> {
+        Ok([others, &[base.join(path).unwrap()]].concat())
+    }
+    async fn follow(&self, _base: Option<Url>, jobs: Streaming<Job>) -> Result<Streaming<Job>> {
+        Ok(jobs)
+    }
+}
+
+impl Jobs for () {}
+
+#[tokio::test]
+async fn serde_types_arrive_on_each_transport() {
+    let job = Job {
+        id: u128::MAX,
+        secret: 0,
+        cells: [
+            ((0, -1), None),
+            ((0, 0), Some(None)),
+            ((0, 1), Some(Some(()))),
+        ]
+        .into(),
+        target: Target::Host {
+            address: [10, 0, 0, 1].into(),
+        },
+    };
+    let url = |text| Url::parse(text).unwrap();
+    on_each_transport(
+        || Router::new().add(JobsServer::new(())),
+        async |channel| {
+            let jobs = JobsClient::new(channel);
+            assert_eq!(
+                jobs.echo(Job {
+                    secret: 7,
+                    ..job.clone()
+                })
+                .await
+                .unwrap(),
+                job
+            );
+            let joined = jobs.join(&url("file:///a/"), &[url("data:c")], "b").await;
+            assert_eq!(joined.unwrap(), [url("data:c"), url("file:///a/b")]);
+            let mut followed = jobs
+                .follow(None, Streaming::from_iter([job.clone()]))
+                .await
+                .unwrap();
+            assert_eq!(followed.next().await.unwrap().unwrap(), job);
+        },
+    )
+    .await;
+    let proto = JobsService::descriptor().proto().unwrap();
+    assert!(
+        ["CborValue base = 1;", "string path = 3;", "RFC 8949"]
+            .iter()
+            .all(|it| proto.contains(it)),
+        "{proto}"
+    );
+}
+
+#[message]
+#[derive(Debug)]
+struct Any<T>(#[convert(serde)] T);
+
+/// Has the encoding of [`Any`] in both codecs.
+#[message]
+struct Raw {
+    value: (Vec<u8>,),
+}
+
+fn raw(bytes: Vec<u8>, codec: Codec) -> Bytes {
+    encode(&Raw { value: (bytes,) }, codec)
+}
+
+fn read<T: Serialize + DeserializeOwned + Send + 'static>(digits: &str) -> Result<T> {
+    decode::<Any<T>>(
+        Codec::Protobuf,
+        raw(hex::decode(digits).unwrap(), Codec::Protobuf),
+    )
+    .map(|it| it.0)
+}
+
+/// The values are from appendix A of RFC 8949.
+#[test]
+fn the_examples_of_the_standard_hold() {
+    fn check<T: Serialize + DeserializeOwned + Send + Debug + PartialEq + 'static>(
+        value: T,
+        digits: &str,
+    ) {
+        assert_eq!(read::<T>(digits).unwrap(), value);
+        assert_eq!(
+            encode(&Any(value), Codec::Protobuf),
+            raw(hex::decode(digits).unwrap(), Codec::Protobuf)
+        );
+        for end in (0..digits.len()).step_by(2) {
+            read::<T>(&digits[..end]).unwrap_err();
+        }
+        read::<T>(&format!("{digits}00")).unwrap_err();
+    }
+    for (number, digits) in [
+        (23_i128, "17"),
+        (24, "1818"),
+        (-1000, "3903e7"),
+        (1_000_000, "1a000f4240"),
+        (-1 << 64, "3bffffffffffffffff"),
+        (1 << 64, "c249010000000000000000"),
+        ((-1 << 64) - 1, "c349010000000000000000"),
+    ] {
+        check(number, digits);
+    }
+    check(json!({"a": 1, "b": [2, 3]}), "a26161016162820203");
+    check(
+        json!([1.1, "ü", true, null]),
+        "84fb3ff199999999999a62c3bcf5f6",
+    );
+    for (value, digits) in [
+        (
+            json!([-4.0, 65504.0, 5.960464477539063e-8]),
+            "83f9c400f97bfff90001",
+        ),
+        (json!({"a": 1, "b": [2, 3]}), "bf61610161629f0203ffff"),
+        (json!("streaming"), "7f657374726561646d696e67ff"),
+    ] {
+        assert_eq!(read::<Value>(digits).unwrap(), value);
+    }
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Change {
+    Nothing,
+    Set(#[serde(deserialize_with = "present")] Option<Option<u8>>),
+    #[serde(skip)]
+    Local,
+}
+
+fn present<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Option<u8>>, D::Error> {
+    Deserialize::deserialize(input).map(Some)
+}
+
+#[test]
+fn a_value_arrives_or_fails_as_a_whole() {
+    for codec in CODECS {
+        let convert = |value| decode::<Any<Vec<Change>>>(codec, encode(&Any(value), codec));
+        convert(json!([{"Nothing": "Nothing"}])).unwrap_err();
+        convert(json!(["Set", 1])).unwrap_err();
+        convert(json!([{"Nothing": null, "Set": 1}])).unwrap_err();
+        let cleared = Any(vec![Change::Set(Some(None))]);
+        assert_eq!(
+            decode::<Any<Vec<Change>>>(codec, encode(&cleared, codec))
+                .unwrap()
+                .0,
+            cleared.0
+        );
+        let error = Any(vec![Change::Local])
+            .encode(codec, &mut BytesMut::new())
+            .unwrap_err();
+        assert!(
+            error
+                .message()
+                .contains("Change::Local cannot be serialized"),
+            "{error}"
+        );
+    }
+    assert_eq!(
+        decode::<Any<Vec<Change>>>(Codec::Protobuf, "").unwrap().0,
+        []
+    );
+    decode::<Any<i128>>(Codec::Protobuf, "").unwrap_err();
+}
+
+#[test]
+fn depth_and_memory_are_limited() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Unknown {
+        #[serde(skip_serializing, rename = "a")]
+        _ignored: IgnoredAny,
+    }
+    type Wide = Vec<Option<[[u128; 32]; 32]>>;
+    for codec in CODECS {
+        for level in ["81", "a16161", "d9d9f7"] {
+            let deep = || {
+                raw(
+                    hex::decode(format!("a16161{}f6", level.repeat(100_000))).unwrap(),
+                    codec,
+                )
+            };
+            assert_eq!(
+                decode::<Any<Value>>(codec, deep()).unwrap_err().code(),
+                Code::ResourceExhausted
+            );
+            assert_eq!(
+                decode::<Any<Unknown>>(codec, deep()).unwrap_err().code(),
+                Code::ResourceExhausted
+            );
+        }
+        let wide = encode(&Any(json!(vec![(); 30_000])), codec);
+        assert_eq!(
+            decode::<Any<Wide>>(codec, wide).err().unwrap().code(),
+            Code::ResourceExhausted
+        );
+    }
+}
+
+#[test]
+fn tools_see_json() {
+    let pool = descriptors(&[JobsService::descriptor()]).unwrap();
+    let canonical = Transcoder::new(find_method(&pool, "/Jobs/Echo").unwrap().input());
+    let tool = canonical.clone().expand_cbor(true);
+    for value in [
+        "null",
+        r#"{"b":[-1,0.1,"ä",true],"a":340282366920938463463374607431768211455}"#,
+        r#"{"@cbor":"+X4A"}"#,
+        r#"{"@cbor":"2dn39g=="}"#,
+    ] {
+        let json = format!(r#"{{"job":{value}}}"#);
+        assert_eq!(
+            tool.to_json(tool.to_protobuf(json.as_bytes()).unwrap())
+                .unwrap(),
+            json
+        );
+    }
+    let keys = tool.to_protobuf(br#"{"job": {"-1": 2}}"#).unwrap();
+    assert_eq!(
+        canonical.to_json(keys.clone()).unwrap(),
+        r#"{"job":{"cbor":"oWItMQI="}}"#
+    );
+    assert_eq!(
+        decode::<Any<BTreeMap<i8, u8>>>(Codec::Protobuf, keys)
+            .unwrap()
+            .0,
+        [(-1, 2)].into()
+    );
+    tool.to_protobuf(br#"{"job": {"a": 1, "a": 2}}"#)
+        .unwrap_err();
+}
