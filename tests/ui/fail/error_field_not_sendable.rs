@@ -1,9 +1,12 @@
 use blixard_rpc::{RpcError, Status};
 
+#[derive(Debug)]
+pub struct Plain;
+
 #[derive(Debug, RpcError)]
 enum BankError {
     #[rpc(message = "at {at:?}")]
-    Broken { at: std::time::Instant },
+    Broken { at: Plain },
     #[rpc(status)]
     Other(Status),
 }

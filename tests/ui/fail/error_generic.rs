@@ -2,6 +2,7 @@ use blixard_rpc::{RpcError, Status};
 
 #[derive(Debug, RpcError)]
 enum BankError<T> {
+    #[rpc(message = "broke")]
     Broke { missing: T },
     #[rpc(status)]
     Other(Status),

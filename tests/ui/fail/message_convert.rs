@@ -1,20 +1,9 @@
-use std::time::Instant;
-
 use blixard_rpc::message;
 
 #[message]
-struct Jobs {
+struct Host {
     #[convert]
-    first: Instant,
-}
-
-#[message]
-struct JobId(#[tag(2)] u64);
-
-#[message]
-struct Job {
-    #[convert(text)]
-    begin: Instant,
+    address: std::net::Ipv4Addr,
 }
 
 fn main() {}

@@ -1,8 +1,10 @@
 use blixard_rpc::message;
 
+pub struct Plain;
+
 #[message]
-struct Greeting {
-    from: Option<std::time::Instant>,
+struct Job {
+    value: Option<Plain>,
 }
 
 fn main() {}

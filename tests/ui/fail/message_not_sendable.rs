@@ -1,7 +1,7 @@
-use std::time::Duration;
+pub struct Plain;
 
 fn send<T: blixard_rpc::Message>(_: T) {}
 
 fn main() {
-    send(Duration::ZERO);
+    send(Plain);
 }

@@ -9,15 +9,10 @@ pub struct WithoutDefault {
 }
 
 #[message]
-pub enum OnValue {
-    Token(#[not_sent] String),
-}
-
-#[message]
 pub enum OnVariant {
     Open,
     #[not_sent]
-    Secret,
+    Secret { token: String },
 }
 
 fn main() {}

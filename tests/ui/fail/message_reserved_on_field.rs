@@ -2,13 +2,13 @@ use blixard_rpc::message;
 
 #[message]
 pub struct Order {
-    #[reserved(1)]
+    #[reserved(3)]
     id: String,
 }
 
 #[message]
 pub enum Event {
-    #[reserved(1)]
+    #[reserved(3)]
     Lost,
     Found(u32),
 }

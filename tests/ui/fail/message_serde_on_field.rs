@@ -2,7 +2,7 @@ use blixard_rpc::message;
 
 #[message]
 struct Greeting {
-    #[serde(skip)]
+    #[serde(rename = "t")]
     text: String,
 }
 

@@ -13,6 +13,6 @@ async fn uses(channel: Channel) -> Result<String> {
 }
 
 fn main() {
-    drop(uses);
+    let _ = uses;
     println!("{}", StoreService::descriptor().name);
 }

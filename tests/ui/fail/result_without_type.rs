@@ -1,8 +1,8 @@
-use blixard_rpc::{iroh_service};
+use blixard_rpc::{Result, iroh_service};
 
 #[iroh_service]
 trait Store {
-    async fn get(&self, key: String) -> std::fmt::Result;
+    async fn get(&self, key: String) -> Result;
 }
 
 fn main() {}

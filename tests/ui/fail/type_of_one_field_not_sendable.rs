@@ -1,10 +1,10 @@
-use std::time::Instant;
-
 use blixard_rpc::{Result, iroh_service};
+
+pub struct Plain;
 
 #[iroh_service]
 trait Store {
-    async fn put(&self, key: String, at: Instant) -> Result<()>;
+    async fn put(&self, key: String, value: Plain) -> Result<()>;
 }
 
 fn main() {}

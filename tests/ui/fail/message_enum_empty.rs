@@ -1,8 +1,6 @@
 use blixard_rpc::message;
 
 #[message]
-struct Page<T> {
-    items: Vec<T>,
-}
+enum Never {}
 
 fn main() {}

@@ -1,9 +1,8 @@
 use blixard_rpc::message;
 
+pub struct Plain;
+
 #[message]
-enum Event {
-    Moved(Option<i32>),
-    Ended,
-}
+struct Job(Plain);
 
 fn main() {}

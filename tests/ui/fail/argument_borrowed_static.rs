@@ -2,7 +2,7 @@ use blixard_rpc::{Result, iroh_service};
 
 #[iroh_service]
 trait Store {
-    async fn get(&self, key: &str) -> Result<String>;
+    async fn get(&self, key: &'static str) -> Result<String>;
 }
 
 fn main() {}

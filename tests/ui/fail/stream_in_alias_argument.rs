@@ -1,8 +1,10 @@
 use blixard_rpc::{Result, Streaming, iroh_service};
 
+type Chunks = Streaming<String>;
+
 #[iroh_service]
 trait Store {
-    async fn put(&self, key: String, chunks: Streaming<String>) -> Result<()>;
+    async fn put(&self, chunks: Chunks) -> Result<()>;
 }
 
 fn main() {}

@@ -1,9 +1,11 @@
 use blixard_rpc::message;
 
+pub struct Plain;
+
 #[message]
 enum Event {
-    Moved(i32, i32),
-    Ended,
+    Started(Plain),
+    Moved(u32, Vec<Plain>),
 }
 
 fn main() {}

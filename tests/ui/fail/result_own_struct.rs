@@ -4,8 +4,9 @@ use blixard_rpc::{Result, iroh_service};
 pub struct Note {}
 
 #[iroh_service]
-pub trait Notes {
-    async fn put(&self, note: &Note) -> Result<()>;
+trait Store {
+    async fn get(&self, key: String) -> Note;
+    async fn count(&self) -> Result<u32>;
 }
 
 fn main() {}

@@ -1,0 +1,8 @@
+use blixard_rpc::{Result, iroh_service};
+
+#[iroh_service]
+trait Store {
+    async fn get(&self, key: &mut String) -> Result<String>;
+}
+
+fn main() {}

@@ -1,9 +1,0 @@
-use blixard_rpc::message;
-
-#[message]
-enum Color {
-    Red,
-    Green,
-}
-
-fn main() {}

@@ -1,8 +1,0 @@
-use blixard_rpc::message;
-
-#[message]
-struct Greeting {
-    texts: Vec<Option<String>>,
-}
-
-fn main() {}

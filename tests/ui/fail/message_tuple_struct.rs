@@ -1,6 +1,0 @@
-use blixard_rpc::message;
-
-#[message]
-struct Greeting(String, u32);
-
-fn main() {}

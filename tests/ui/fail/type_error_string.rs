@@ -1,0 +1,8 @@
+use blixard_rpc::{Result, iroh_service};
+
+#[iroh_service]
+trait Store {
+    async fn get(&self, key: String) -> Result<u32, String>;
+}
+
+fn main() {}

@@ -1,0 +1,10 @@
+use blixard_rpc::{Result, iroh_service};
+
+pub struct Plain;
+
+#[iroh_service(serde)]
+trait Store {
+    async fn put(&self, key: String, value: Plain) -> Result<()>;
+}
+
+fn main() {}
