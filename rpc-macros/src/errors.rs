@@ -29,6 +29,10 @@ impl Errors {
         self.syntax.borrow_mut().get_or_insert(error);
     }
 
+    pub(crate) fn first(&self) -> Option<syn::Error> {
+        self.mistakes.borrow().first().cloned()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -58,7 +58,11 @@ pub fn iroh_service(settings: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// A field with `#[convert(..)]` can be an `Option` or a `Vec` of the type, whose elements are converted one by one.
 ///
-/// A struct around one value, such as `struct MachineId(u64)`, is sent like the value.
+/// A struct around one value, such as `struct MachineId(u64)`, is sent like the value. If such a struct contains itself through
+/// an alias or through other such structs, the compiler reports a cycle. Write `#[tag(1)]` before its value, which makes it a message.
+///
+/// A generic type is a message for all arguments that can be sent. If a field needs something else of a parameter, as `Id<T>` with a mere
+/// marker `T` does, write `#[message(bounds_from_fields)]`. The type is then a message whenever its fields can be sent, but cannot be recursive.
 ///
 /// The documentation of the module `message` of `blixard_rpc` lists the protobuf type of each Rust type.
 ///
@@ -87,6 +91,7 @@ pub fn message(arguments: TokenStream, item: TokenStream) -> TokenStream {
         reserved,
         proto_name,
         not_sent,
+        message_bounds,
         message_gated,
         message_lent,
         message_way,

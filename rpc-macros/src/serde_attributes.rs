@@ -1,7 +1,7 @@
 //! Warnings for attributes of serde that make a reader expect another result of a call than it has.
 
-use proc_macro2::TokenStream;
-use quote::{format_ident, quote, quote_spanned};
+use proc_macro2::{Span, TokenStream};
+use quote::{format_ident, quote};
 use syn::{
     Attribute, Data, DeriveInput, Field, Fields, Meta, Token, Type, punctuated::Punctuated,
     spanned::Spanned,
@@ -59,18 +59,44 @@ fn check(attrs: &[Attribute], place: Place<'_>, out: &mut TokenStream) {
         let note = format!(
             "`#[serde({key})]` has no effect on calls: {effect} `#[allow(deprecated)]` on the same item"
         );
-        // A stable compiler lets a macro warn only of a deprecated item. Programs that deny warnings keep compiling.
-        let name = format_ident!("SERDE_{}", key.to_string().to_uppercase());
-        let used = format_ident!("{name}", span = setting.span());
-        let used = quote_spanned!(setting.span()=> #used);
-        out.extend(quote! {
-            #[warn(warnings, deprecated)]
-            const _: () = {
-                #[deprecated(note = #note)]
-                const #name: () = ();
-                #used
-            };
-        });
+        out.extend(warning(
+            &format!("SERDE_{}", key.to_string().to_uppercase()),
+            setting.span(),
+            &note,
+        ));
+    }
+}
+
+/// Generates a warning if the derived `Serialize` of a type writes a field that the user wants to keep from peers.
+pub(crate) fn unsent(field: &Field) -> Option<TokenStream> {
+    let attr = field
+        .attrs
+        .iter()
+        .find(|it| it.path().is_ident("not_sent"))?;
+    let lists = crate::source::unconditional(&field.attrs).filter(|it| it.path().is_ident("serde"));
+    let mut words = lists
+        .flat_map(|it| it.require_list().map(|it| it.tokens.clone()))
+        .flatten();
+    let is_skipped = words.any(|it| ["skip", "skip_serializing"].contains(&&*it.to_string()));
+    let note = "this field is sent if its type is a part of a value that serde sends, such as a tuple with a URL; to skip it there too, \
+        write `#[serde(skip)]`; to accept this, write `#[allow(deprecated)]` on the same item";
+    (!is_skipped && !allows_deprecated(&field.attrs))
+        .then(|| warning("NOT_SENT", attr.path().span(), note))
+}
+
+/// A stable compiler lets a macro warn only of a deprecated item. Programs that deny warnings keep compiling.
+fn warning(name: &str, span: Span, note: &str) -> TokenStream {
+    let (name, used) = (
+        format_ident!("{name}"),
+        format_ident!("{name}", span = span),
+    );
+    quote! {
+        #[warn(warnings, deprecated)]
+        const _: () = {
+            #[deprecated(note = #note)]
+            const #name: () = ();
+            #used
+        };
     }
 }
 
@@ -83,7 +109,7 @@ fn effect(setting: &Meta, place: Place<'_>) -> Option<&'static str> {
             "this field is sent; to skip it, write `#[not_sent]`; to send it, write"
         }
         ("skip" | "skip_serializing" | "skip_deserializing", Place::Variant) => {
-            "this variant is sent; to keep its data back, write `#[not_sent]` on its fields; to send it, write"
+            "this variant is sent; to keep its data back, replace this with `#[not_sent]` on its fields; to send it, write"
         }
         ("default", Place::Type) => DEFAULT,
         ("default", _) if has_value => DEFAULT,
@@ -130,4 +156,4 @@ fn has(attrs: &[Attribute], name: &str) -> bool {
     attrs.iter().any(|it| it.path().is_ident(name))
 }
 
-const DEFAULT: &str = "a field that an older peer does not send is zero or empty; to notice that, use an `Option`; to accept this, write";
+const DEFAULT: &str = "a field that an older peer does not send is zero or empty; to notice that, remove `default` and use an `Option`; to accept this, write";

@@ -24,6 +24,7 @@ mod schemas;
 mod server_checks;
 #[path = "../foreign/service.rs"]
 mod service;
+mod serde_types;
 mod stock;
 mod tunnel;
 mod tutorial;

@@ -4,6 +4,7 @@
 
 mod buf;
 mod buf_curl;
+mod everyday;
 #[path = "../calls/message/schema/named.rs"]
 mod named;
 mod node;

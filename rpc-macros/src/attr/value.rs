@@ -99,7 +99,7 @@ pub(super) fn bytes(text: &str) -> Result<usize, String> {
                 .into(),
         ),
         Some(bytes) if bytes > MAX_MESSAGE_BYTES => Err(format!(
-            "a method can only lower the limit of {} MiB: raise it with `SizeLimits` on both sides",
+            "a method can only lower the limit of {} MiB: remove this setting, and raise the limit with `SizeLimits` on both sides",
             MAX_MESSAGE_BYTES / 1024 / 1024
         )),
         Some(bytes) => usize::try_from(bytes).map_err(|error| error.to_string()),

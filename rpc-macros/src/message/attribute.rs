@@ -87,9 +87,18 @@ fn recovered(item: TokenStream) -> Option<DeriveInput> {
 fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
     let mut errors = Errors(None);
     let mut has_serde = derives_serde(&[attributes_above(), input.attrs.clone()].concat());
+    let warnings: TokenStream = fields(&input.data)
+        .into_iter()
+        .filter(|_| has_serde)
+        .filter_map(crate::serde_attributes::unsent)
+        .collect();
     let settings = syn::meta::parser(|setting| {
         if setting.path.is_ident("without_serde") {
             has_serde = true;
+            return Ok(());
+        }
+        if setting.path.is_ident("bounds_from_fields") {
+            input.attrs.push(parse_quote!(#[message_bounds]));
             return Ok(());
         }
         // `Runtime` reads the value.
@@ -104,7 +113,7 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
     if settings.parse2(arguments.clone()).is_err() {
         errors.add(
             arguments.span(),
-            "the settings of `#[message]` are `without_serde` and `crate = path`: remove this one; fields and variants take `#[tag(n)]`, `#[prost]` and `#[unknown]`",
+            "the settings of `#[message]` are `without_serde`, `bounds_from_fields` and `crate = path`: remove this one; fields and variants take `#[tag(n)]`, `#[prost]` and `#[unknown]`",
         );
     }
     if !has_serde {
@@ -140,6 +149,7 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
         #allow
         const _: () = {
             #serde
+            #warnings
             #(#converters)*
         };
     }

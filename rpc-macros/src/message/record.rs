@@ -61,7 +61,7 @@ pub(super) fn record(
             }
 
             #[inline]
-            fn assemble<'de, __S: __rpc::record::Source<'de>>(
+            fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
                 __source: &mut __S,
             ) -> __rpc::Result<Self, __S::Error> {
                 #assemble
@@ -114,10 +114,10 @@ fn emit(
     is_lent: bool,
 ) -> TokenStream {
     let calls = fields.iter().zip(values).map(|(field, value)| {
-        let function = if is_lent && field.borrowed.is_some() {
-            "emit_borrowed"
-        } else {
-            "emit_field"
+        let function = match field.borrowed.as_ref().filter(|_| is_lent) {
+            Some(_) if field.by.to_string().starts_with("Lendable") => "emit_slice",
+            Some(_) => "emit_borrowed",
+            None => "emit_field",
         };
         let (emit, tag) = (field_function(field, function), tag(field));
         (field.tag, quote!(#emit(#value, #tag, __sink);))

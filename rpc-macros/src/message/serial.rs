@@ -83,7 +83,7 @@ fn of_variants(message: &Message, variants: &[(&Ident, u32, &Payload)]) -> Token
                 match self { #(#writes,)* }
             }
 
-            fn read<'de, __D: __rpc::serde::Deserializer<'de>>(__input: __D) -> __rpc::Result<Self, __D::Error> {
+            fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(__input: __D) -> __rpc::Result<Self, __D::Error> {
                 __rpc::serial::variants(__input, #type_name)
             }
         }
@@ -92,7 +92,7 @@ fn of_variants(message: &Message, variants: &[(&Ident, u32, &Payload)]) -> Token
             const VARIANTS: &'static [&'static __rpc::str] = &[#(#names),*];
 
             #[inline]
-            fn variant<'de, __A: __rpc::serde::de::VariantAccess<'de>>(__position: __rpc::usize, __input: __A) -> __rpc::Result<Self, __A::Error> {
+            fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(__position: __rpc::usize, __input: __A) -> __rpc::Result<Self, __A::Error> {
                 match __position {
                     #(#reads,)*
                     _ => __rpc::serial::unknown_variant(#type_name),

@@ -1,6 +1,7 @@
 //! [`Target`]: the type for which traits are implemented, with the bounds that its parameters need.
 //!
 //! As in serde's derives, the bounds concern the parameters and not the types of the fields, which may be recursive.
+//! The setting `bounds_from_fields` selects the latter.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
@@ -23,6 +24,10 @@ impl Target {
         let mut bounds = Bounds {
             generics: &input.generics,
             all: TokenStream::new(),
+            from_fields: input
+                .attrs
+                .iter()
+                .any(|it| it.path().is_ident("message_bounds")),
         };
         fields(&input.data)
             .into_iter()
@@ -93,6 +98,7 @@ pub(super) fn fields(data: &Data) -> Vec<&Field> {
 struct Bounds<'a> {
     generics: &'a Generics,
     all: TokenStream,
+    from_fields: bool,
 }
 
 impl Bounds<'_> {
@@ -111,6 +117,9 @@ impl Bounds<'_> {
                 ),
             );
         } else if find("convert").is_none() && find("prost").is_none() {
+            if self.from_fields {
+                return self.add(&field.ty, &quote!(::blixard_rpc::codegen::Value));
+            }
             self.visit_type(&field.ty);
         }
     }

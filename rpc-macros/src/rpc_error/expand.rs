@@ -78,7 +78,7 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
     let detail = format_ident!("__{proto_name}");
     // A missing `Display` is reported at the name of the enum.
     let here = Span::call_site().located_at(ident.span());
-    let text = quote_spanned!(here=> <#ident as ::std::string::ToString>::to_string(&error));
+    let text = quote_spanned!(here=> ::std::format!("{}", error));
     let declared = variants.iter().map(|variant| {
         let Variant { attrs, ident, .. } = variant;
         // The code is part of the status and not of the detail, so the doc comment of the variant names the code. An empty line separates this
@@ -105,16 +105,8 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             ..
         } = variant;
         let data = data(variant, Span::call_site());
-        // A cause that cannot be sent stays here, and the caller receives the code and the text.
-        let local = variant.cause.as_ref().map(|cause| {
-            let is_sent = way::is(cause, "VALUE");
-            quote! {
-                #(#cfgs)* #ident::#name { .. } if !{ use __rpc::Otherwise as _; #is_sent } => {
-                    return Self::new(__rpc::Code::#code, text).with_source(error);
-                }
-            }
-        });
-        quote!(#local #(#cfgs)* #ident::#name #data => (__rpc::Code::#code, #detail::#name #data))
+        let local = variant.causes.iter().map(|it| local(ident, variant, &variant.fields[*it]));
+        quote!(#(#local)* #(#cfgs)* #ident::#name #data => (__rpc::Code::#code, #detail::#name #data))
     });
     let from_detail = variants.iter().map(|variant| {
         let Variant {
@@ -162,6 +154,7 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
         }
         impl ::core::convert::From<#ident> for __rpc::Status {
             fn from(error: #ident) -> Self {
+                use __rpc::Otherwise as _;
                 let text = #text;
                 let (code, detail) = match error {
                     #(#to_detail,)*
@@ -170,6 +163,21 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
                 __rpc::with_variant(Self::new(code, text), &detail)
             }
         }
+    }
+}
+
+/// Generates the arms for a cause that cannot be sent. It stays in this process, and the caller receives the code and the text.
+fn local(of: &Ident, variant: &Variant, Field { member, ty, .. }: &Field) -> TokenStream {
+    let Variant {
+        cfgs, ident, code, ..
+    } = variant;
+    let (is_sent, is_status) = (way::is(ty, "VALUE"), way::is(ty, "STATUS"));
+    let inherited = (!variant.has_code).then(|| {
+        quote!(#(#cfgs)* #of::#ident { #member: __cause, .. } if !#is_sent && #is_status => return __rpc::Pick::<#ty>::caused(text, __cause),)
+    });
+    quote! {
+        #inherited
+        #(#cfgs)* #of::#ident { .. } if !#is_sent => return Self::new(__rpc::Code::#code, text).with_source(error),
     }
 }
 
@@ -266,6 +274,7 @@ fn display(error: &RpcError) -> TokenStream {
 pub(super) fn fallback(input: &DeriveInput) -> TokenStream {
     let ident = &input.ident;
     let (generics, arguments, clause) = input.generics.split_for_impl();
+    let predicates = clause.map(|it| &it.predicates);
     let has_message = match &input.data {
         Data::Enum(data) => data.variants.iter().any(|variant| {
             variant.attrs.iter().any(|attr| {
@@ -281,7 +290,7 @@ pub(super) fn fallback(input: &DeriveInput) -> TokenStream {
                     ::core::unreachable!()
                 }
             }
-            impl #generics ::core::error::Error for #ident #arguments #clause {}
+            impl #generics ::core::error::Error for #ident #arguments where Self: ::core::fmt::Debug, #predicates {}
         }
     });
     quote! {

@@ -34,8 +34,10 @@ pub(super) struct Variant {
     /// The format string of `message` or of thiserror, which is empty without both.
     pub(super) text: String,
     pub(super) fields: Vec<Field>,
-    /// Type of the field that thiserror takes for the cause of the error. It need not be sendable.
-    pub(super) cause: Option<Type>,
+    /// Positions of the fields that hold other errors, in a variant of thiserror. They need not be sendable.
+    pub(super) causes: Vec<usize>,
+    /// Whether the source states the code.
+    pub(super) has_code: bool,
 }
 
 /// Field of a variant, which is also a field of the detail.

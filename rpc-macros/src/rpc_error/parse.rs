@@ -1,13 +1,17 @@
 //! Parses an error enum into the model. Each mistake is reported once, on the smallest span, with the correct form.
 
-use syn::{Attribute, Data, DataEnum, DeriveInput, Fields, Ident, LitStr, ext::IdentExt};
+use quote::ToTokens as _;
+use syn::{
+    Attribute, Data, DataEnum, DeriveInput, Fields, Ident, LitStr, ext::IdentExt,
+    visit_mut::VisitMut,
+};
 
 use super::model::{Field, RpcError, Variant};
 use crate::{
     attr::{self, VariantSettings},
     errors::Errors,
     name::invalid_name,
-    types::{last, named},
+    types::named,
     way,
 };
 
@@ -23,7 +27,7 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
     let Data::Enum(data) = &input.data else {
         errors.at(
             &input.ident,
-            format_args!("`#[derive(RpcError)]` belongs on an enum with a variant for each kind of failure: write `enum {} {{ .., #[rpc(status)] Other(Status) }}`", input.ident),
+            format_args!("`#[derive(RpcError)]` belongs on an enum with a variant for each kind of failure: write `enum {} {{ #[rpc(message = \"..\")] Failed, #[rpc(status)] Other(Status) }}`", input.ident),
         );
         return None;
     };
@@ -51,14 +55,19 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
             }
         }
         match &settings.status {
-            None => variants.push(detail_variant(variant, settings, errors)),
+            None => {
+                let mut variant = variant.clone();
+                NameSelf(&input.ident).visit_fields_mut(&mut variant.fields);
+                variants.push(detail_variant(&variant, settings, errors));
+            }
             Some(key) if other_statuses.is_some() => errors.at(
                 key,
-                "only one variant can hold all other statuses: remove `status` here, or from the first variant",
+                "only one variant can hold all other statuses: remove this variant",
             ),
             Some(_) => {
                 check_status_variant(variant, &settings, errors);
-                has_from = holds(variant, "Status") && variant.fields.iter().any(|it| has(&it.attrs, "from"));
+                has_from = holds(variant, "Status")
+                    && variant.fields.iter().any(|it| has(&it.attrs, "from"));
                 other_statuses = Some(variant.ident.clone());
             }
         }
@@ -113,21 +122,39 @@ fn holds(variant: &syn::Variant, name: &str) -> bool {
             .all(|it| it.ident.is_none() && named(&it.ty, name).is_some())
 }
 
-/// Returns the position of the field that thiserror takes for the cause, unless an attribute says how the field is sent.
-fn cause(variant: &syn::Variant) -> Option<usize> {
-    let is_transparent = of_name(&variant.attrs, "error")
-        .next()?
-        .parse_args()
-        .is_ok_and(|it: Ident| it == "transparent");
-    variant.fields.iter().position(|field| {
+/// Returns the positions of the fields that hold other errors in a variant of thiserror, unless an attribute says how they are sent.
+fn causes(variant: &syn::Variant) -> Vec<usize> {
+    let Some(text) = of_name(&variant.attrs, "error").next() else {
+        return Vec::new();
+    };
+    let is_transparent = text.parse_args().is_ok_and(|it: Ident| it == "transparent");
+    let causes = variant.fields.iter().enumerate().filter(|(_, field)| {
         let has_any = |names: &[&str]| names.iter().any(|it| has(&field.attrs, it));
-        let is_cause = is_transparent
+        let is_source = is_transparent
             || has_any(&["from", "source"])
             || field.ident.as_ref().is_some_and(|it| it == "source");
         // `#[error("cannot read: {0}")] Io(io::Error)` is just as common.
-        let is_error = last(&field.ty).is_some_and(|it| it.ident.to_string().ends_with("Error"));
-        (is_cause || is_error) && !has_any(&["convert", "prost", "not_sent"])
-    })
+        (is_source || names_error(field)) && !has_any(&["convert", "prost", "not_sent"])
+    });
+    causes.map(|it| it.0).collect()
+}
+
+/// Returns whether a name in the type of the field ends with `Error`.
+fn names_error(field: &syn::Field) -> bool {
+    let text = field.ty.to_token_stream().to_string();
+    text.split(|it: char| !it.is_alphanumeric())
+        .any(|it| it.ends_with("Error"))
+}
+
+/// Replaces `Self`, which would name the detail, with the name of the enum.
+struct NameSelf<'a>(&'a Ident);
+
+impl VisitMut for NameSelf<'_> {
+    fn visit_ident_mut(&mut self, ident: &mut Ident) {
+        if ident == "Self" {
+            ident.clone_from(self.0);
+        }
+    }
 }
 
 /// Returns the attributes that also belong to the detail.
@@ -168,11 +195,16 @@ fn detail_variant(variant: &syn::Variant, settings: VariantSettings, errors: &Er
         member,
         ty: field.ty.clone(),
     }));
-    let cause = cause(variant).map(|position| fields[position].ty.clone());
-    if let Some(cause) = &cause {
+    let causes = causes(variant);
+    if !causes.is_empty() {
         let is_value = fields.len() == 1 && matches!(variant.fields, Fields::Unnamed(_));
+        let types = causes.iter().map(|it| &fields[*it].ty);
         let way = way::first(
-            &[(cause, "VALUE", if is_value { "PRESENT" } else { "PLAIN" })],
+            &[(
+                &syn::parse_quote!((#(#types,)*)),
+                "VALUE",
+                if is_value { "PRESENT" } else { "PLAIN" },
+            )],
             "NEVER",
         );
         fields
@@ -193,22 +225,25 @@ fn detail_variant(variant: &syn::Variant, settings: VariantSettings, errors: &Er
         ident: variant.ident.clone(),
         cfgs: of_name(&variant.attrs, "cfg").cloned().collect(),
         attrs: carried(&variant.attrs),
+        has_code: settings.code.is_some(),
         code: settings
             .code
             .unwrap_or_else(|| Ident::new("Unknown", variant.ident.span())),
         message: settings.message,
         fields,
-        cause,
+        causes,
     }
 }
 
 /// Checks the variant that holds all other statuses.
 fn check_status_variant(variant: &syn::Variant, settings: &VariantSettings, errors: &Errors) {
     // `anyhow::Error`, `io::Error` and a boxed error can contain a status.
-    if !["Status", "Error", "Box"]
-        .iter()
-        .any(|name| holds(variant, name))
-    {
+    let holds_error = variant.fields.len() == 1
+        && variant
+            .fields
+            .iter()
+            .all(|it| it.ident.is_none() && names_error(it));
+    if !holds(variant, "Status") && !holds_error {
         let message = format!(
             "this variant holds the received status: write `{}(Status)`",
             variant.ident

@@ -50,6 +50,8 @@ pub(crate) struct Method {
     pub(crate) as_data: Option<Box<Self>>,
     /// `T`, in the reading as data.
     pub(crate) unless_context: Option<Type>,
+    /// `T`, and the mistake because of which the method has no reading as data.
+    pub(crate) if_not_context: Option<(Type, syn::Error)>,
 }
 
 /// Request of a method.

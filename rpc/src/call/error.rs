@@ -10,7 +10,7 @@ use crate::status::Status;
     message = "`{Self}` cannot be the error of a call",
     label = "does not become a `Status` and come back",
     note = "an enum of your own needs `#[derive(RpcError)]`; `Status`, `anyhow::Error` and `io::Error` work as they are",
-    note = "any other error can be a part of the response: write `Result<Result<T, {Self}>>`"
+    note = "an error that can be sent, such as a `String` or a `#[message]`, can be a part of the response: write `blixard_rpc::Result<Result<T, {Self}>>`, or `blixard_rpc::Result<Streaming<Result<T, {Self}>>>` for a stream"
 )]
 pub trait CallError: From<Status> + Into<Status> + Send + 'static {}
 
@@ -19,7 +19,7 @@ pub trait CallError: From<Status> + Into<Status> + Send + 'static {}
     message = "`{Self}` cannot be the error of a call",
     label = "does not become a `Status` and come back",
     note = "an enum of your own needs `#[derive(RpcError)]`; `Status`, `anyhow::Error` and `io::Error` work as they are",
-    note = "any other error can be a part of the response: write `Result<Result<T, {Self}>>`"
+    note = "an error that can be sent, such as a `String` or a `#[message]`, can be a part of the response: write `blixard_rpc::Result<Result<T, {Self}>>`, or `blixard_rpc::Result<Streaming<Result<T, {Self}>>>` for a stream"
 )]
 pub trait ErrorOfCall {
     /// Returns `carrier` unchanged. Generated code calls this function before all others, so that an unsuitable error type is reported once.
@@ -37,7 +37,7 @@ impl<E: CallError> ErrorOfCall for E {}
 
 /// The return type of a method, if it has another name than `Result`.
 #[diagnostic::on_unimplemented(
-    message = "a call can fail: write `Result<{Self}>`, or `Result<{Self}, E>` with your own error type",
+    message = "a call can fail: write `blixard_rpc::Result<{Self}>`, or `Result<{Self}, E>` with your own error type",
     label = "not a `Result`"
 )]
 pub trait Fallible {

@@ -57,7 +57,7 @@ pub struct Part<E = ((), ())> {
     message = "`{Self}` cannot be sent in a call",
     label = "not a type that a call can carry",
     note = "a struct or enum of your own needs `#[message]`",
-    note = "a type with `Serialize` and `Deserialize` is sent with `#[iroh_service(serde)]` before the trait",
+    note = "any other type needs `#[derive(Serialize, Deserialize)]`, as does a generic message around it, and `#[iroh_service(serde)]` before the trait",
     note = "a type that prost generated needs prost 0.14; a stream is written as `Streaming<T>` in the signature, and not hidden in an alias"
 )]
 pub trait Transferable<const WAY: u8, E = (), E2 = ()> {

@@ -3,6 +3,7 @@
 mod beside;
 mod describe;
 mod detail;
+mod lendable;
 mod pick;
 
 pub use std::{
@@ -28,6 +29,7 @@ pub use self::{
     detail::{
         Detailed, ErrorMessage, detail, other_status, sent_variant, with_detail, with_variant,
     },
+    lendable::Lendable,
     pick::{MaybeDetailed, Otherwise, Pick, same},
 };
 pub use crate::{

@@ -24,10 +24,15 @@ pub trait Otherwise {
     const IS_VALUE: bool = false;
     const IS_PROST: bool = false;
     const IS_CONTEXT: bool = false;
+    const IS_STATUS: bool = false;
     /// The error enum of a return type.
     const ERROR: PhantomData<()> = PhantomData;
     /// The error enum of the stream in a return type.
     const ITEM_ERROR: PhantomData<()> = PhantomData;
+
+    fn caused<E>(text: String, _cause: E) -> Status {
+        Status::unknown(text)
+    }
 }
 
 impl<T> Otherwise for Pick<T> {}
@@ -46,6 +51,16 @@ impl<T: Value> Pick<T> {
 
 impl<T: prost::Message> Pick<T> {
     pub const IS_PROST: bool = true;
+}
+
+impl<T: Into<Status>> Pick<T> {
+    pub const IS_STATUS: bool = true;
+
+    /// Returns a status with the code of its cause.
+    pub fn caused(text: String, cause: T) -> Status {
+        let cause = cause.into();
+        Status::new(cause.code(), text).with_source(cause)
+    }
 }
 
 impl Pick<Context> {

@@ -218,7 +218,7 @@ macro_rules! __newtype {
             }
 
             #[inline]
-            fn deserialize<'de, __D: $crate::codegen::serde::Deserializer<'de>>(
+            fn deserialize<'__de, __D: $crate::codegen::serde::Deserializer<'__de>>(
                 deserializer: __D,
             ) -> $crate::codegen::Result<Self, __D::Error> {
                 <$inner as $crate::codegen::Value>::deserialize(deserializer).map(Self)
@@ -280,7 +280,7 @@ macro_rules! __value_by_serde {
         }
 
         #[inline]
-        fn deserialize<'de, __D: $crate::codegen::serde::Deserializer<'de>>(
+        fn deserialize<'__de, __D: $crate::codegen::serde::Deserializer<'__de>>(
             deserializer: __D,
         ) -> $crate::codegen::Result<Self, __D::Error> {
             $crate::codegen::serial::Serial::read(deserializer)
@@ -302,8 +302,8 @@ macro_rules! set_without_serde_in_message_to_keep_your_own_implementation {
             }
         }
 
-        impl<'de $(, $($generics)*)?> $crate::codegen::serde::Deserialize<'de> for $type $(where $($bounds)*)? {
-            fn deserialize<__D: $crate::codegen::serde::Deserializer<'de>>(
+        impl<'__de $(, $($generics)*)?> $crate::codegen::serde::Deserialize<'__de> for $type $(where $($bounds)*)? {
+            fn deserialize<__D: $crate::codegen::serde::Deserializer<'__de>>(
                 deserializer: __D,
             ) -> $crate::codegen::Result<Self, __D::Error> {
                 $crate::codegen::Value::deserialize(deserializer)
@@ -371,7 +371,7 @@ macro_rules! __message_stub {
                 ::core::unreachable!()
             }
 
-            fn deserialize<'de, __D: $crate::codegen::serde::Deserializer<'de>>(
+            fn deserialize<'__de, __D: $crate::codegen::serde::Deserializer<'__de>>(
                 _: __D,
             ) -> $crate::codegen::Result<Self, __D::Error> {
                 ::core::unreachable!()

@@ -29,13 +29,15 @@ impl<T: prost::Message + Default + 'static> Message for T {
             }
             return Ok(());
         }
+        macro_rules! floats {
+            ($($type:ty),*) => {$(
+                if let Some(number) = (self as &dyn Any).downcast_ref::<$type>() {
+                    return encode_single::<Plain, _>(number, out);
+                }
+            )*};
+        }
         // prost omits minus zero.
-        if let Some(number) = (self as &dyn Any).downcast_ref::<f32>() {
-            return encode_single::<Plain, _>(number, out);
-        }
-        if let Some(number) = (self as &dyn Any).downcast_ref::<f64>() {
-            return encode_single::<Plain, _>(number, out);
-        }
+        floats!(f32, f64, Box<f32>, Box<f64>);
         prost::Message::encode(self, out).map_err(|error| {
             Status::internal(format!("cannot encode the message: {error}")).with_source(error)
         })
@@ -70,15 +72,15 @@ impl<T: prost::Message + Default + 'static> Message for T {
         if is::<Self, Vec<u8>>() && codec == Codec::Postcard {
             return Ok(cast(Vec::from(bytes)).expect("the type was checked"));
         }
+        macro_rules! integers {
+            ($($type:ty),*) => {$(
+                if is::<Self, $type>() {
+                    return Ok(cast(decode_single::<Plain, $type>(&bytes)?).expect("the type was checked"));
+                }
+            )*};
+        }
         // prost truncates a number that is too large.
-        if is::<Self, i32>() {
-            return decode_single::<Plain, i32>(&bytes)
-                .map(|it| cast(it).expect("the type was checked"));
-        }
-        if is::<Self, u32>() {
-            return decode_single::<Plain, u32>(&bytes)
-                .map(|it| cast(it).expect("the type was checked"));
-        }
+        integers!(i32, u32, Box<i32>, Box<u32>);
         <T as prost::Message>::decode(bytes).map_err(|error| {
             Status::internal(format!("cannot decode the message: {error}")).with_source(error)
         })

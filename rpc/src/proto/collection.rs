@@ -48,7 +48,8 @@ pub(super) trait Map<K, V>: Default {
     /// Reserves room that was already charged.
     fn reserve(&mut self, more: usize);
 
-    fn put(&mut self, key: K, value: V);
+    /// Returns whether the key is new.
+    fn put(&mut self, key: K, value: V) -> bool;
 }
 
 impl<K: Eq + Hash, V, H: BuildHasher + Default> Map<K, V> for HashMap<K, V, H> {
@@ -70,8 +71,8 @@ impl<K: Eq + Hash, V, H: BuildHasher + Default> Map<K, V> for HashMap<K, V, H> {
         self.reserve(more);
     }
 
-    fn put(&mut self, key: K, value: V) {
-        self.insert(key, value);
+    fn put(&mut self, key: K, value: V) -> bool {
+        self.insert(key, value).is_none()
     }
 }
 
@@ -86,8 +87,8 @@ impl<K: Ord, V> Map<K, V> for BTreeMap<K, V> {
 
     fn reserve(&mut self, _: usize) {}
 
-    fn put(&mut self, key: K, value: V) {
-        self.insert(key, value);
+    fn put(&mut self, key: K, value: V) -> bool {
+        self.insert(key, value).is_none()
     }
 }
 
@@ -106,8 +107,8 @@ impl<K: Eq + Hash, H: BuildHasher + Default> Map<K, ()> for HashSet<K, H> {
         self.reserve(more);
     }
 
-    fn put(&mut self, key: K, (): ()) {
-        self.insert(key);
+    fn put(&mut self, key: K, (): ()) -> bool {
+        self.insert(key)
     }
 }
 
@@ -121,8 +122,8 @@ impl<K: Ord> Map<K, ()> for BTreeSet<K> {
 
     fn reserve(&mut self, _: usize) {}
 
-    fn put(&mut self, key: K, (): ()) {
-        self.insert(key);
+    fn put(&mut self, key: K, (): ()) -> bool {
+        self.insert(key)
     }
 }
 
@@ -138,15 +139,21 @@ pub(super) fn deserialize_list<'de, P: Part<'de>, D: Deserializer<'de>>(
     deserializer.deserialize_seq(ListVisitor::<P>(PhantomData))
 }
 
+/// Decides whether a key may occur again.
+type OnRepeat = fn() -> Result<(), DecodeError>;
+
 /// Deserializes a map.
-pub(super) fn deserialize_map<'de, M, K, V, D>(deserializer: D) -> Result<M, D::Error>
+pub(super) fn deserialize_map<'de, M, K, V, D>(
+    deserializer: D,
+    on_repeat: OnRepeat,
+) -> Result<M, D::Error>
 where
     M: Map<K::Value, V::Value>,
     K: Part<'de>,
     V: Part<'de>,
     D: Deserializer<'de>,
 {
-    let visitor = MapVisitor::<M, K, V>(PhantomData);
+    let visitor = MapVisitor::<M, K, V>(on_repeat, PhantomData);
     if M::IS_SORTED && !deserializer.is_human_readable() {
         deserializer.deserialize_newtype_struct(SORTED, visitor)
     } else {
@@ -179,7 +186,7 @@ impl<'de, P: Part<'de>> Visitor<'de> for ListVisitor<P> {
     }
 }
 
-struct MapVisitor<M, K, V>(PhantomData<(M, K, V)>);
+struct MapVisitor<M, K, V>(OnRepeat, PhantomData<(M, K, V)>);
 
 impl<'de, M, K, V> Visitor<'de> for MapVisitor<M, K, V>
 where
@@ -203,7 +210,9 @@ where
             if let Some(more) = access.size_hint() {
                 map.reserve(1 + room::<(K, V), A::Error>(Some(more)));
             }
-            map.put(key.into_value(), value.into_value());
+            if !map.put(key.into_value(), value.into_value()) {
+                self.0().map_err(serde::de::Error::custom)?;
+            }
         }
         Ok(map)
     }

@@ -17,9 +17,9 @@ use super::{
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent in a message",
     label = "not a type that a message can contain",
-    note = "a struct or enum of your own needs `#[message]`",
+    note = "a struct or enum of your own needs `#[message]`; a generic message with another one in it may need `#[message(bounds_from_fields)]`",
     note = "any type of serde is sent with `#[convert(serde)]` before the field or argument, and a type that prost 0.14 generated with `#[prost]`",
-    note = "instead of `dyn Trait`, send an enum"
+    note = "instead of `dyn Trait`, send an enum; a stream is written as `Streaming<T>` in the signature, and not hidden in an alias"
 )]
 pub trait Value: Sized + Send + 'static {
     /// Wire type of the value.
@@ -132,9 +132,9 @@ pub trait Value: Sized + Send + 'static {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent in a message",
     label = "not a type that a message can contain",
-    note = "a struct or enum of your own needs `#[message]`",
+    note = "a struct or enum of your own needs `#[message]`; a generic message with another one in it may need `#[message(bounds_from_fields)]`",
     note = "any type of serde is sent with `#[convert(serde)]` before the field or argument, and a type that prost 0.14 generated with `#[prost]`",
-    note = "instead of `dyn Trait`, send an enum"
+    note = "instead of `dyn Trait`, send an enum; a stream is written as `Streaming<T>` in the signature, and not hidden in an alias"
 )]
 pub trait Field: Sized {
     field_functions!();

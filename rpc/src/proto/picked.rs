@@ -24,8 +24,8 @@ use super::{
     message = "`{Self}` cannot be sent in a message",
     label = "not a type that a message can contain",
     note = "a struct or enum of your own needs `#[message]`",
-    note = "a type with `Serialize` and `Deserialize` is sent with `#[convert(serde)]` before the field, or with `#[iroh_service(serde)]` before the trait",
-    note = "instead of `dyn Trait`, send an enum"
+    note = "any other type needs `#[derive(Serialize, Deserialize)]`, and either `#[convert(serde)]` before a field that is not a stream, or `#[iroh_service(serde)]` before the trait",
+    note = "instead of `dyn Trait`, send an enum; a stream is written as `Streaming<T>` in the signature, and not hidden in an alias"
 )]
 pub trait Sendable<const WAY: u8>: Sized {
     field_functions!();

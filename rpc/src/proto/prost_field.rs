@@ -56,28 +56,34 @@ impl<T> NoMessage for Vec<T> {}
 impl<K, V> NoMessage for HashMap<K, V> {}
 impl<K, V> NoMessage for BTreeMap<K, V> {}
 
+#[diagnostic::do_not_recommend]
 impl<M: Message + Default + 'static> ProstField<One> for M {
     type Via = One;
 }
 
+#[diagnostic::do_not_recommend]
 impl<S, T: ProstField<S>> ProstField<Optional<S>> for Option<T> {
     type Via = Optional<T::Via>;
 }
 
+#[diagnostic::do_not_recommend]
 impl<S, T: ProstField<S> + NoMessage> ProstField<Boxed<S>> for Box<T> {
     type Via = Boxed<T::Via>;
 }
 
+#[diagnostic::do_not_recommend]
 impl<M: Message + Default + 'static> ProstField<Many> for Vec<M> {
     type Via = Many;
 }
 
+#[diagnostic::do_not_recommend]
 impl<K: Value + Eq + Hash, M: Message + Default + 'static> ProstField<Entries<One>>
     for HashMap<K, M>
 {
     type Via = Entries<One>;
 }
 
+#[diagnostic::do_not_recommend]
 impl<K: Value + Ord, M: Message + Default + 'static> ProstField<Entries<One>> for BTreeMap<K, M> {
     type Via = Entries<One>;
 }

@@ -80,7 +80,7 @@ pub trait Via<T>: Put<T> {
 
 /// A value, or a reference to it, that serde sends in the way `V`. The type's own traits of serde do not matter.
 #[derive(Debug)]
-pub struct Sent<V, T>(pub(super) T, PhantomData<V>);
+pub struct Sent<V, T>(pub(crate) T, PhantomData<V>);
 
 impl<V, T> Sent<V, T> {
     #[inline]

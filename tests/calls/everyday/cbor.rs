@@ -276,3 +276,47 @@ fn tools_see_json() {
     tool.to_protobuf(br#"{"job": {"a": 1, "a": 2}}"#)
         .unwrap_err();
 }
+
+#[test]
+fn a_changed_byte_is_an_error_or_a_value_that_can_be_sent_again() {
+    let valid = hex::decode("a26161bf7f6162ffc24101ff616384d9d9f7f6f93c003863d9010280").unwrap();
+    let mut values = 0;
+    for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+        let mut changed = valid.clone();
+        changed[at] = byte;
+        if let Ok(value) = decode::<Any<Value>>(Codec::Postcard, raw(changed, Codec::Postcard)) {
+            assert_eq!(
+                decode::<Any<Value>>(Codec::Postcard, encode(&value, Codec::Postcard))
+                    .unwrap()
+                    .0,
+                value.0
+            );
+            values += 1;
+        }
+    }
+    assert!(values > valid.len());
+}
+
+#[test]
+fn types_that_were_written_for_json_keep_their_values() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Guess {
+        Change(Change),
+        Text(String),
+        Blob(Bytes),
+        Flag { flag: Option<()> },
+    }
+    let (cleared, flag) = (
+        || Guess::Change(Change::Set(Some(None))),
+        || Guess::Flag { flag: Some(()) },
+    );
+    let send =
+        |sent: &Any<_>| decode::<Any<Vec<Guess>>>(Codec::Protobuf, encode(sent, Codec::Protobuf));
+    for value in [cleared(), flag(), Guess::Blob("text".into())] {
+        let sent = Any(vec![value]);
+        assert_eq!(send(&sent).unwrap().0, sent.0);
+    }
+    // Each way of reading changes one of the two.
+    send(&Any(vec![cleared(), flag()])).unwrap_err();
+}

@@ -100,7 +100,7 @@ async fn callers_receive_errors_without_their_causes() {
             ));
             for (text, expected) in [
                 ("x", (Code::InvalidArgument, "no number")),
-                ("1", (Code::Unknown, "cannot read a")),
+                ("1", (Code::Internal, "cannot read a")),
             ] {
                 let Err(StoreError::Call(status)) = client.store(text).await else {
                     panic!("{text}")

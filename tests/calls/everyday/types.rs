@@ -266,3 +266,28 @@ fn a_shared_slice_is_not_copied_without_end() {
         Code::ResourceExhausted
     );
 }
+
+#[test]
+fn a_parameter_can_be_a_mere_marker() {
+    #[message(bounds_from_fields)]
+    struct Row<Of>(Key<Of>, u8);
+
+    let row = Row::<std::time::Instant>(Key(7, PhantomData), 0);
+    assert_eq!(encode(&row, Codec::Postcard)[..], [7, 0]);
+}
+
+#[test]
+fn a_boxed_scalar_is_declared_as_the_scalar() {
+    #[iroh_service]
+    trait Boxes {
+        async fn count(&self, limit: Box<u32>) -> Result<()>;
+    }
+
+    assert!(
+        BoxesService::descriptor()
+            .proto()
+            .unwrap()
+            .contains("uint32 limit = 1;")
+    );
+    decode::<Box<u32>>(Codec::Protobuf, encode(&u64::MAX, Codec::Protobuf)).unwrap_err();
+}

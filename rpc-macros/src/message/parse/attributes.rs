@@ -34,7 +34,8 @@ pub(crate) fn is_helper(attribute: &Attribute) -> bool {
         .any(|helper| attribute.path().is_ident(helper))
 }
 
-const HELPERS: [&str; 10] = [
+const HELPERS: [&str; 11] = [
+    "message_bounds",
     "message_lent",
     "message_way",
     "not_sent",

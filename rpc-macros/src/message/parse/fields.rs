@@ -73,11 +73,20 @@ fn trait_of(field: &syn::Field, prost: TokenStream, errors: &mut Errors) -> Opti
     if let Some(conversion) = Conversion::of(field, errors) {
         return Some(conversion.by());
     }
-    refuse_borrowed(&field.ty, errors);
-    let picked = || content(field, "message_way").map(|way| quote!(Sendable<{ #way }>));
+    let picked = match (
+        content(field, "message_way"),
+        content(field, "message_lent"),
+    ) {
+        (Some(way), Some(slice)) => Some(quote!(Lendable<#slice, { #way }>)),
+        (Some(way), None) => Some(quote!(Sendable<{ #way }>)),
+        (None, _) => {
+            refuse_borrowed(&field.ty, errors);
+            None
+        }
+    };
     flag(&field.attrs, "prost", errors)
         .map(|_| prost)
-        .or_else(picked)
+        .or(picked)
 }
 
 /// Returns the content of an attribute that another macro has generated.

@@ -6,10 +6,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::{FnArg, Pat, ext::IdentExt};
 
-use super::{
-    common,
-    ways::{self, Place},
-};
+use super::{common, ways};
 use crate::service::model::{Field, Method, Request, Response, Service};
 
 /// Generates the inherent methods of the client and its implementation of the trait.
@@ -58,15 +55,20 @@ fn function(service: &Service, method: &Method, position: usize) -> TokenStream 
         })
     };
     let body = if let Response::Alias(ty) = &method.response {
-        let (convert, result) = (common::of_alias(ty, "from_result"), awaited());
-        quote_spanned!(here=> async move { #convert(#result) })
+        let result = awaited();
+        let converted = common::converted(ty, "from_result", &result);
+        quote_spanned!(here=> async move { #converted })
     } else if method.context.is_some() {
         let result = awaited();
         quote_spanned!(here=> async move { #result })
     } else {
         call(service, method, position)
     };
-    quote!(#(#cfgs)* #signature { #body })
+    let check = method.if_not_context.as_ref().map(|(ty, error)| {
+        let (is_context, text) = (crate::way::is(ty, "CONTEXT"), error.to_string());
+        quote_spanned!(Span::call_site().located_at(error.span())=> const _: () = ::core::assert!(#is_context, "{}", #text);)
+    });
+    quote!(#(#cfgs)* #signature { #check #body })
 }
 
 /// Generates the future of a call.
@@ -110,21 +112,17 @@ fn request(service: &Service, method: &Method) -> TokenStream {
     };
     match &method.request {
         Request::Unit => quote!(()),
-        Request::Message {
-            argument,
-            ty,
-            borrowed: Some(slice),
-            ..
-        } if slice != ty && ways::is_list(ty) => {
-            let way = ways::of(service, method, ty, Place::Whole);
-            let emit = quote!(<#ty as __rpc::Sendable<{ #way }>>::emit_borrowed);
-            quote!(__rpc::Lent(__rpc::Layout::Single, move |#sink| #emit(#argument, 1, #sink)))
-        }
+        Request::Message { argument, .. } => match ways::of_slice(service, method) {
+            Some(slice) => {
+                quote!(__rpc::Lent(__rpc::Layout::Single, move |#sink| #slice::emit_slice(#argument, 1, #sink)))
+            }
+            None => quote!(#argument),
+        },
         Request::Stream { argument, .. } if method.is_lent() => {
             let (first, request) = (lent(quote!(FirstVariant)), service.request(method));
             quote!(__rpc::Some(#first), __rpc::wrap_items(#argument, #request::Item))
         }
-        Request::Message { argument, .. } | Request::Stream { argument, .. } => quote!(#argument),
+        Request::Stream { argument, .. } => quote!(#argument),
         Request::Fields(_) if method.is_lent() => lent(quote!(Struct)),
         Request::Fields(fields) => {
             let fields = fields.iter().map(|Field { name, argument, .. }| {

@@ -37,10 +37,10 @@ pub(super) fn allow(service: &Service) -> TokenStream {
 
 /// Converts between the context and the type that the method names for it, if that type may be another one.
 pub(super) fn context(method: &Method, to: &TokenStream, value: TokenStream) -> TokenStream {
-    match method.as_data {
-        Some(_) => quote!(__rpc::same::<_, #to>(#value)),
-        None => value,
+    if method.as_data.is_none() && method.if_not_context.is_none() {
+        return value;
     }
+    quote!(__rpc::same::<_, #to>(#value))
 }
 
 /// Generates an expression for each reading of a method, and the choice between them.
@@ -64,6 +64,12 @@ pub(super) fn readings(
 pub(super) fn of_alias(ty: &Type, item: &str) -> TokenStream {
     let (ty, item) = (at(ty.span(), ty), format_ident!("{item}", span = ty.span()));
     quote_spanned!(item.span()=> <#ty as __rpc::Fallible>::#item)
+}
+
+/// Generates a call of a function of `Fallible`. The call has the span of the type, where the compiler has reported a wrong type already.
+pub(super) fn converted(ty: &Type, function: &str, value: &TokenStream) -> TokenStream {
+    let function = of_alias(ty, function);
+    quote_spanned!(ty.span()=> #function(#value))
 }
 
 /// Generates the index of a method among the compiled methods. The index is a sum if an earlier method has a `#[cfg]`.

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     attr::MethodSettings,
     service::model::{Method, Request, Response, Service, wire_name},
-    types::last,
+    types::{arguments, last},
 };
 
 /// Generates the statics, and the function of the marker type that returns the descriptor.
@@ -54,37 +54,51 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
 fn describe(service: &Service, method: &Method) -> TokenStream {
     let Method { docs, settings, .. } = method;
     let path = format!("/{}/{}", service.full_name, method.name);
-    let whole = |ty: &Type| {
-        let way = ways::of(service, method, ty, Place::Whole);
-        (quote!(#ty), way)
+    let sent = |ty: &Type, place, errors: TokenStream| {
+        let way = ways::of(service, method, ty, place);
+        quote!(<#ty as __rpc::Transferable<{ #way } #errors>>)
     };
-    let (request, way) = match &method.request {
-        Request::Unit => (quote!(()), quote!(__rpc::MESSAGE)),
-        Request::Message { ty, .. } => whole(ty),
-        Request::Stream { item, beside, .. } if beside.is_empty() => whole(item),
+    let request = match &method.request {
+        Request::Unit => quote!(<() as __rpc::Transferable<{ __rpc::MESSAGE }>>),
+        Request::Message { ty, .. } => {
+            ways::of_slice(service, method).unwrap_or_else(|| sent(ty, ways::alone(ty), quote!()))
+        }
+        Request::Stream { item, beside, .. } if beside.is_empty() => {
+            sent(item, Place::Whole, quote!())
+        }
         Request::Fields(_) | Request::Stream { .. } => {
             let request = service.request(method);
-            (quote!(#request), quote!(__rpc::MESSAGE))
+            quote!(<#request as __rpc::Transferable<{ __rpc::MESSAGE }>>)
         }
     };
     let request = match settings.no_side_effects {
-        Some(_) => quote!(<#request as __rpc::Transferable<{ #way }>>::WITHOUT_EFFECTS),
-        None => quote!(<#request as __rpc::Transferable<{ #way }>>::PART),
+        Some(_) => quote!(#request::WITHOUT_EFFECTS),
+        None => quote!(#request::PART),
     };
+    let errors = quote!(, _, _);
     let response = match &method.response {
         Response::Nothing => None,
-        Response::Message(ty) | Response::Stream(ty) => Some(whole(ty)),
-        Response::Alias(ty) => Some(whole(&Type::Verbatim(common::of_alias(ty, "Value")))),
+        Response::Message(ty) => Some(sent(ty, ways::alone(ty), errors)),
+        Response::Stream(ty) => Some(sent(ty, Place::Whole, errors)),
+        Response::Alias(ty) => {
+            let written = last(ty).and_then(|it| arguments(it).first().copied());
+            Some(sent(
+                &Type::Verbatim(common::of_alias(ty, "Value")),
+                written.map_or(Place::Whole, ways::alone),
+                errors,
+            ))
+        }
     };
     let created = match (response, &method.signature.output) {
-        (Some((response, way)), ReturnType::Type(_, output)) => {
+        (Some(response), ReturnType::Type(_, output)) => {
             let shape = format_ident!("{}", wire_name(&common::shape(method)));
             let pick = quote!(__rpc::Pick::<#output>);
             // The `.proto` files of the releases do not have the error of a generic alias.
             let is_declared = common::own_error(method).is_some()
                 || last(output).is_some_and(|it| it.arguments.is_none());
             let error = is_declared.then(|| quote!(.with_error(#pick::ERROR)));
-            let response = quote!(__rpc::with_errors(#pick::ERROR, #pick::ITEM_ERROR, <#response as __rpc::Transferable<{ #way }, _, _>>::PART));
+            let response =
+                quote!(__rpc::with_errors(#pick::ERROR, #pick::ITEM_ERROR, #response::PART));
             quote!(__rpc::method(#path, __rpc::Shape::#shape, #request, #response) #error)
         }
         _ => quote!(__rpc::oneway(#path, #request)),

@@ -42,8 +42,9 @@ fn arguments(service: &Service, method: &Method) -> TokenStream {
             borrowed,
             ..
         } = field;
-        let way = is_picked.then(|| way::attribute(&ways::of(service, method, ty, Place::Field)));
-        let slice = borrowed.iter().filter(|it| *it != ty);
+        let slice = Vec::from_iter(borrowed.iter().filter(|it| *it != ty));
+        let way = (is_picked || !slice.is_empty())
+            .then(|| way::attribute(&ways::of(service, method, ty, Place::Field)));
         quote!(#(#attrs)* #way #(#[message_lent(#slice)])* #[doc = ""] #vis #name: #ty)
     });
     let lent = method.is_lent().then(|| quote!(#[message_lent]));

@@ -161,8 +161,8 @@ fn serve(service: &Service, method: &Method) -> TokenStream {
     }
     let mut answer = quote!(target.#function(#(#arguments),*));
     if let Response::Alias(ty) = &method.response {
-        let convert = common::of_alias(ty, "into_result");
-        answer = quote!(async move { #convert(#answer.await) });
+        let converted = common::converted(ty, "into_result", &quote!(#answer.await));
+        answer = quote!(async move { #converted });
     } else if method.is_lent() {
         // The future owns the values that the handler borrows.
         answer = quote!(async move { #answer.await });

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use syn::Type;
 
 use crate::{
-    service::model::{Method, Service},
+    service::model::{Method, Request, Service},
     types::{arguments, named},
     way,
 };
@@ -14,7 +14,7 @@ use crate::{
 pub(super) enum Place {
     /// The only argument, the result, or the item of a stream.
     Whole,
-    /// One of several arguments.
+    /// One of several arguments, or a whole list.
     Field,
     /// The item of a stream with arguments beside it.
     Variant,
@@ -34,7 +34,7 @@ pub(super) fn of(service: &Service, method: &Method, ty: &Type, place: Place) ->
     } else {
         "PLAIN"
     };
-    if place == Place::Whole && !is_list(ty) {
+    if place == Place::Whole {
         rules.extend([(ty, "MESSAGE", "MESSAGE"), (ty, "BOXED", "BOXED")]);
     }
     if service.serde || place == Place::Variant {
@@ -44,8 +44,24 @@ pub(super) fn of(service: &Service, method: &Method, ty: &Type, place: Place) ->
     way::first(&rules, if service.serde { "SERDE" } else { own })
 }
 
-/// Returns whether the type is written as a `Vec` of something else than `u8`. With an alias of `u8`, it is a field, as in the releases.
-pub(super) fn is_list(ty: &Type) -> bool {
-    named(ty, "Vec")
-        .is_some_and(|it| matches!(arguments(it)[..], [item] if named(item, "u8").is_none()))
+/// Returns the place of the only argument or of a result. A `Vec` of an alias of `u8` is a field like other lists, as in the releases.
+pub(super) fn alone(written: &Type) -> Place {
+    let is_list = named(written, "Vec")
+        .is_some_and(|it| matches!(arguments(it)[..], [item] if named(item, "u8").is_none()));
+    if is_list { Place::Field } else { Place::Whole }
+}
+
+/// Generates the path of the runtime's trait for the only argument, if it is a borrowed list.
+pub(super) fn of_slice(service: &Service, method: &Method) -> Option<TokenStream> {
+    let Request::Message {
+        ty,
+        borrowed: Some(slice),
+        ..
+    } = &method.request
+    else {
+        return None;
+    };
+    let way = of(service, method, ty, Place::Field);
+    (slice != ty && alone(ty) == Place::Field)
+        .then(|| quote::quote!(<#ty as __rpc::Lendable<#slice, { #way }>>))
 }

@@ -32,6 +32,10 @@ pub(super) fn method(raw: &RawMethod, errors: &Errors) -> Option<Method> {
             method.as_data = Some(Box::new(data));
             Some(method)
         }
+        (Some(method), None) => Some(Method {
+            if_not_context: of_data.first().map(|it| (alias, it)),
+            ..method
+        }),
         _ => reading(raw, of_context.len() < of_data.len(), errors),
     }
 }
@@ -88,6 +92,7 @@ fn reading(raw: &RawMethod, has_alias: bool, errors: &Errors) -> Option<Method> 
         settings,
         as_data: None,
         unless_context: None,
+        if_not_context: None,
     })
 }
 
@@ -127,7 +132,7 @@ fn qualifiers(signature: &Signature, errors: &Errors) {
         errors.at(
             signature.fn_token,
             format_args!(
-                "a method must be async, because a call waits for its response: write `async fn {}`",
+                "a method must be async, because a call waits for its response: write `async fn {}`, with a `Result` and not a future as its return type",
                 signature.ident
             ),
         );
@@ -204,7 +209,7 @@ fn response(signature: &Signature, settings: &MethodSettings, errors: &Errors) -
             None
         }
         (None, None) => {
-            let message = "a call can fail: write `-> Result<()>`, or `#[rpc(oneway)]` if the caller does not wait for the result";
+            let message = "a call can fail: write `-> blixard_rpc::Result<()>`, or `#[rpc(oneway)]` if the caller does not wait for the result";
             match &signature.output {
                 ReturnType::Default => errors.at(&signature.ident, message),
                 ReturnType::Type(_, ty) => errors.at(ty, message),
@@ -228,7 +233,7 @@ fn result(ty: &Type, is_async: bool, errors: &Errors) -> Option<Response> {
             };
             errors.at(
                 ty,
-                format_args!("a call can fail: write `Result<{answer}>`, or `Result<{answer}, E>` with your own error type"),
+                format_args!("a call can fail: write `blixard_rpc::Result<{answer}>`, or `Result<{answer}, E>` with your own error type"),
             );
         }
         return None;

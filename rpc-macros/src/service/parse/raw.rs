@@ -37,7 +37,7 @@ fn trait_item(input: ParseStream, errors: &Errors) -> syn::Result<Option<RawTrai
         let keyword = rest.into_iter().next();
         errors.at(
             keyword,
-            "`#[iroh_service]` belongs on a trait: declare the methods in a trait, like `trait Greeter { async fn greet(&self, name: String) -> Result<String>; }`",
+            "`#[iroh_service]` belongs on a trait: declare the methods in a trait, like `trait Greeter { async fn greet(&self, name: String) -> blixard_rpc::Result<String>; }`",
         );
         return Ok(None);
     }

@@ -75,10 +75,19 @@ fn item(argument: &Argument, settings: &MethodSettings, errors: &Errors) -> Opti
         );
         return None;
     }
+    // The releases accept and ignore the other conversions here.
+    if let Some(attr) = argument
+        .attrs
+        .iter()
+        .find(|it| it.parse_args().is_ok_and(|it: Ident| it == "serde"))
+    {
+        errors.at(attr, "a stream is not a field: remove this attribute, and write `#[iroh_service(serde)]` before the trait");
+        return None;
+    }
     if settings.oneway.is_some() {
         errors.at(
             &argument.ty,
-            "a one-way call sends one message: take the message instead of a stream, or remove `oneway` and return `Result<()>`",
+            "a one-way call sends one message: take the message instead of a stream, or remove `oneway` and return `blixard_rpc::Result<()>`",
         );
         return None;
     }

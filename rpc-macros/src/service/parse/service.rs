@@ -129,7 +129,7 @@ fn refuse_item(item: &syn::TraitItem, errors: &Errors) {
             item.to_token_stream(),
             "a service has only methods, and macros in the trait are not expanded: write out the methods",
         ),
-        _ => errors.at(item, "a service has only methods, like `async fn greet(&self, name: String) -> Result<String>;`"),
+        _ => errors.at(item, "a service has only methods, like `async fn greet(&self, name: String) -> blixard_rpc::Result<String>;`"),
     }
 }
 

@@ -165,11 +165,11 @@ impl<'ast> Visit<'ast> for SendableCheck<'_> {
         match owned(&reference.elem) {
             Some(owned) => self.report(
                 reference,
-                format_args!("{what} cannot have this reference, because only a whole argument `&T` can be borrowed: write `{owned}`"),
+                format_args!("{what} cannot have this reference, because only a whole argument can be borrowed, without `mut` or a lifetime: write `{owned}`"),
             ),
             None => self.report(
                 reference,
-                format_args!("{what} cannot have this reference, because only a whole argument `&T` can be borrowed: write the owned type"),
+                format_args!("{what} cannot have this reference, because only a whole argument can be borrowed, without `mut` or a lifetime: write the owned type"),
             ),
         }
     }

@@ -13,5 +13,5 @@ mod traits;
 
 pub use self::serde::{read_struct, read_variant, write_struct, write_variant};
 pub use protobuf::{merge, put, take, take_variant};
-pub(super) use traits::field_functions;
+pub(crate) use traits::field_functions;
 pub use traits::{Layout, Record, Sink, Source, filled};

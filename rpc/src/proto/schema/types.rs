@@ -651,24 +651,24 @@ impl Schema {
     /// Declares a type that prost generated. Scalars of prost are declared as protobuf's wrapper types.
     pub(crate) fn prost<T: 'static>(&mut self) -> ValueType {
         let wrappers = [
-            (TypeId::of::<bool>(), "BoolValue"),
-            (TypeId::of::<i32>(), "Int32Value"),
-            (TypeId::of::<i64>(), "Int64Value"),
-            (TypeId::of::<u32>(), "UInt32Value"),
-            (TypeId::of::<u64>(), "UInt64Value"),
-            (TypeId::of::<f32>(), "FloatValue"),
-            (TypeId::of::<f64>(), "DoubleValue"),
-            (TypeId::of::<String>(), "StringValue"),
-            (TypeId::of::<Vec<u8>>(), "BytesValue"),
-            (TypeId::of::<Bytes>(), "BytesValue"),
-            (TypeId::of::<()>(), "Empty"),
+            (type_name::<bool>(), "BoolValue"),
+            (type_name::<i32>(), "Int32Value"),
+            (type_name::<i64>(), "Int64Value"),
+            (type_name::<u32>(), "UInt32Value"),
+            (type_name::<u64>(), "UInt64Value"),
+            (type_name::<f32>(), "FloatValue"),
+            (type_name::<f64>(), "DoubleValue"),
+            (type_name::<String>(), "StringValue"),
+            (type_name::<Vec<u8>>(), "BytesValue"),
+            (type_name::<Bytes>(), "BytesValue"),
+            (type_name::<()>(), "Empty"),
         ];
-        let wrapper = wrappers.iter().find(|(id, _)| *id == TypeId::of::<T>());
+        let path = unboxed(type_name::<T>());
+        let wrapper = wrappers.iter().find(|(rust, _)| *rust == path);
         if let Some((_, name)) = wrapper {
             return self.well_known::<T>(name);
         }
         // Prost provides only the Rust path, whose last part is the name of the message.
-        let path = type_name::<T>();
         let name = path.rsplit("::").next().unwrap_or(path);
         if path.starts_with("prost_types::") {
             return self.well_known::<T>(name);
@@ -777,6 +777,10 @@ impl Schema {
                     out.push_str(&format!("enum {} other at {unknown}", braces(numbers)));
                 }
                 Body::External { .. } if opaque.contains(&Some(place)) => out.push_str("opaque"),
+                // The releases have named a box after the end of its path.
+                Body::External { .. } if unboxed(&entry.rust) != entry.rust => {
+                    out.extend(entry.rust.rsplit("::").next())
+                }
                 Body::External { .. } => out.push_str(&entry.name),
                 Body::Single(of) => out.push_str(&format!("single {}", of.canonical())),
             }
@@ -823,6 +827,14 @@ fn canonical(fields: &[Field]) -> String {
 
 fn braces(parts: impl Iterator<Item = String>) -> String {
     format!("{{ {} }}", parts.collect::<Vec<_>>().join(", "))
+}
+
+/// Returns the name of a Rust type without the boxes around it. For prost, a boxed message is a message too.
+fn unboxed(rust: &str) -> &str {
+    let content = rust
+        .strip_prefix("alloc::boxed::Box<")
+        .and_then(|it| it.strip_suffix('>'));
+    content.map_or(rust, unboxed)
 }
 
 fn identity<T: 'static>() -> (TypeId, &'static str) {

@@ -348,7 +348,9 @@ where
 {
     if is_own::<D::Error>() && size_of::<T>() > 0 {
         // In postcard, a list equals a map with empty values, for which the right memory is charged.
-        return deserialize_map::<S, Sent<Present, T>, Sent<Present, ()>, _>(deserializer);
+        return deserialize_map::<S, Sent<Present, T>, Sent<Present, ()>, _>(deserializer, || {
+            Ok(())
+        });
     }
     deserialize_list::<Sent<Present, T>, _>(deserializer).map(S::from_iter)
 }

@@ -69,7 +69,7 @@ macro_rules! map {
             }
 
             fn read<'de, D: Deserializer<'de>>(input: D) -> Result<$map, D::Error> {
-                deserialize_map::<$map, Sent<Present, K>, Sent<V, T>, _>(input)
+                deserialize_map::<$map, Sent<Present, K>, Sent<V, T>, _>(input, || check_repeated_key(K::WIRE, K::value_type))
             }
         }
     };
@@ -112,7 +112,7 @@ fn check_repeated_key(
 ) -> Result<(), DecodeError> {
     if wire == WireType::LengthDelimited && key(&mut Schema::default()).is_message() {
         return Err(DecodeError::malformed(
-            "two entries of a map have the same key: the keys of a newer peer may differ in a field or a variant that is unknown here",
+            "two entries of a map have the same key: the keys may differ in a part that is not sent, or that only a newer peer knows",
         ));
     }
     Ok(())

@@ -10,7 +10,7 @@ use super::{
         meter::{Metered, lend},
         wrapper::FormatVisitor,
     },
-    head::{ARRAY, MAP, NULL},
+    head::{ARRAY, Extras, MAP, NULL},
     read::Reader,
     write::{Error, Writer},
 };
@@ -72,18 +72,18 @@ impl<T: Serialize + DeserializeOwned> Via<T> for Cbor {
 }
 
 pub(crate) fn to_cbor<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    let mut writer = Writer(Vec::with_capacity(FIRST_BYTES));
+    let mut writer = Writer::default();
+    writer.bytes.reserve(FIRST_BYTES);
     value.serialize(&mut writer)?;
-    Ok(writer.0)
+    Ok(writer.bytes)
 }
 
 /// Decodes a value within the budget that the caller has lent.
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut reader = Reader::new(bytes, true);
+fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let mut reader = Reader::new(bytes, false);
     let mut value = read(&mut reader);
-    if value.is_err() && reader.has_read_some() {
-        // Types that are written for JSON restore `Some(None)` from a plain `null` themselves, with `deserialize_with`.
-        value = read(&mut Reader::new(bytes, false)).or(value);
+    if reader.is_in_doubt {
+        value = confirmed(value, reader.extras, bytes);
     }
     // The error can quote a string of any length.
     value.map_err(|error| {
@@ -94,10 +94,54 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     })
 }
 
-/// Same as [`decode`], but never takes `Some(None)` for `null`.
+/// Checks a value that has items which JSON lacks, because a type that was written for JSON can mistake them without an error.
+///
+/// For example, a field with `deserialize_with` restores `Some(None)` from a plain `null`, and an untagged enum takes bytes for its
+/// variant with a string. The value is right if it writes as many such items as were read. Otherwise it is read again, like JSON.
+#[cold]
+fn confirmed<T: Serialize + DeserializeOwned>(
+    exact: Result<T, DecodeError>,
+    extras: Extras,
+    bytes: &[u8],
+) -> Result<T, DecodeError> {
+    let written = |value: &T| {
+        let mut writer = Writer::default();
+        // A value that cannot be written again is compared as far as it was written.
+        let _ = value.serialize(&mut writer);
+        // The sum stands for the value, and does not depend on the order of a map.
+        (
+            writer.extras,
+            writer
+                .bytes
+                .iter()
+                .map(|it| u64::from(*it).pow(2))
+                .sum::<u64>(),
+        )
+    };
+    let of_exact = exact.as_ref().ok().map(written);
+    if of_exact.is_some_and(|it| it.0 == extras) {
+        return exact;
+    }
+    let mut reader = Reader::new(bytes, true);
+    let Ok(like_json) = read(&mut reader) else {
+        return exact;
+    };
+    match written(&like_json) {
+        (same, _) if same == reader.extras => Ok(like_json),
+        // The items are in parts that this version of the type ignores.
+        same if Some(same) == of_exact => exact,
+        // Another language has sent bytes for a list of numbers.
+        (other, _) if exact.is_err() && other.somes == reader.extras.somes => Ok(like_json),
+        _ => exact.and(Err(DecodeError::malformed(
+            "the type would change a `Some(None)` or a string of bytes",
+        ))),
+    }
+}
+
+/// Same as [`decode`], for a type that mistakes no items.
 #[cfg(feature = "transcode")]
 pub(crate) fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    read(&mut Reader::new(bytes, true))
+    read(&mut Reader::new(bytes, false))
 }
 
 fn read<T: DeserializeOwned>(reader: &mut Reader<'_>) -> Result<T, DecodeError> {

@@ -31,3 +31,10 @@ pub(super) const SOME: [u8; 3] = [TAG | 25, 0xd9, 0xf7];
 pub(super) fn is_nullish(bytes: &[u8]) -> bool {
     bytes.first() == Some(&NULL) || bytes.starts_with(&SOME)
 }
+
+/// The number of items that JSON does not have, in one value.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Extras {
+    pub(super) somes: usize,
+    pub(super) byte_strings: usize,
+}

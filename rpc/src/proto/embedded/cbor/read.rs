@@ -6,11 +6,10 @@ use serde::{
         DeserializeSeed, MapAccess, SeqAccess, Visitor,
         value::{BorrowedStrDeserializer, MapAccessDeserializer, SeqDeserializer},
     },
-    forward_to_deserialize_any,
 };
 
 use super::head::{
-    ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BREAK, BYTES, FALSE, FLOAT_16, FLOAT_32, FLOAT_64,
+    ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BREAK, BYTES, Extras, FALSE, FLOAT_16, FLOAT_32, FLOAT_64,
     INDEFINITE, MAJOR, MAP, NEGATIVE, NULL, SOME, TAG, TEXT, TRUE, UNSIGNED, is_nullish,
 };
 use crate::proto::DecodeError;
@@ -22,23 +21,27 @@ pub(super) struct Reader<'de> {
     rest: &'de [u8],
     /// Length of `rest` at the last key of a map.
     key_at: usize,
-    /// Whether [`SOME`] has its meaning. Otherwise it is skipped like other tags.
-    reads_some: bool,
-    has_read_some: bool,
+    /// Whether [`SOME`] is skipped, and bytes of an unknown type are a list of numbers.
+    is_like_json: bool,
+    pub(super) extras: Extras,
+    /// Whether a type may have mistaken one of the `extras`.
+    pub(super) is_in_doubt: bool,
 }
 
 impl<'de> Reader<'de> {
-    pub(super) const fn new(rest: &'de [u8], reads_some: bool) -> Self {
+    pub(super) fn new(rest: &'de [u8], is_like_json: bool) -> Self {
         Self {
             rest,
             key_at: 0,
-            reads_some,
-            has_read_some: false,
+            is_like_json,
+            extras: Extras::default(),
+            is_in_doubt: false,
         }
     }
 
-    pub(super) const fn has_read_some(&self) -> bool {
-        self.has_read_some
+    fn count_some(&mut self) {
+        self.extras.somes += 1;
+        self.is_in_doubt = true;
     }
 
     pub(super) fn finish(&self) -> Result<()> {
@@ -62,10 +65,14 @@ impl<'de> Reader<'de> {
     fn skip_tags(&mut self) -> Result<u8> {
         loop {
             let first = *self.rest.first().ok_or_else(truncated)?;
-            let is_some = self.reads_some && self.rest.strip_prefix(&SOME).is_some_and(is_nullish);
-            if first & MAJOR != TAG || is_some || matches!(first, BIG_UNSIGNED | BIG_NEGATIVE) {
+            let is_some = self.rest.strip_prefix(&SOME).is_some_and(is_nullish);
+            if first & MAJOR != TAG
+                || is_some && !self.is_like_json
+                || matches!(first, BIG_UNSIGNED | BIG_NEGATIVE)
+            {
                 return Ok(first);
             }
+            self.extras.somes += usize::from(is_some);
             let tag = self.argument()?;
             if !PLAIN_TAGS.contains(&tag) {
                 return Err(DecodeError::malformed(format!(
@@ -169,37 +176,10 @@ impl<'de> Reader<'de> {
         value
     }
 
-    /// Reads a key that is text, for a type that is a number or `bool`. JSON, from which tools convert, has no other keys.
-    #[cold]
-    fn parse_key<T: std::str::FromStr>(&mut self) -> Result<T> {
-        let text = self.text()?;
-        text.parse().map_err(|_| {
-            DecodeError::malformed(format!(
-                "the key {text:?} is no {}",
-                std::any::type_name::<T>()
-            ))
-        })
-    }
-}
-
-macro_rules! scalars {
-    ($($method:ident $visit:ident)*) => {$(
-        #[inline]
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-            match self.peek()? & MAJOR {
-                UNSIGNED => visitor.visit_u64(self.argument()?),
-                TEXT if self.key_at == self.rest.len() => visitor.$visit(self.parse_key()?),
-                _ => self.deserialize_any(visitor),
-            }
-        }
-    )*};
-}
-
-impl<'de> Deserializer<'de> for &mut Reader<'de> {
-    type Error = DecodeError;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+    /// Visits the next item as what it is.
+    fn item<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
         let first = self.peek()?;
+        self.extras.byte_strings += usize::from(first & MAJOR == BYTES);
         match first & MAJOR {
             UNSIGNED => visitor.visit_u64(self.argument()?),
             NEGATIVE => visit_negative(self.argument()?.into(), visitor),
@@ -214,7 +194,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
                 (BIG_NEGATIVE, _) => visit_negative(self.big()?, visitor),
                 // `peek` leaves no other tag than `SOME`.
                 _ if major == TAG => {
-                    self.has_read_some = true;
+                    self.count_some();
                     visitor.visit_some(self)
                 }
                 (FALSE | TRUE, _) => visitor.visit_bool(first == TRUE),
@@ -227,6 +207,67 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
+    /// Reads a key that is text, for a type that is a number or `bool`. JSON, from which tools convert, has no other keys.
+    #[cold]
+    fn parse_key<T: std::str::FromStr>(&mut self) -> Result<T> {
+        let text = self.text()?;
+        text.parse().map_err(|_| {
+            DecodeError::malformed(format!(
+                "the key {text:?} is no {}",
+                std::any::type_name::<T>()
+            ))
+        })
+    }
+}
+
+macro_rules! items {
+    ($($method:ident($($argument:ty),*))*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, $(_: $argument,)* visitor: V) -> Result<V::Value> {
+            self.item(visitor)
+        }
+    )*};
+}
+
+macro_rules! scalars {
+    ($($method:ident $visit:ident)*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            match self.peek()? & MAJOR {
+                UNSIGNED => visitor.visit_u64(self.argument()?),
+                TEXT if self.key_at == self.rest.len() => visitor.$visit(self.parse_key()?),
+                _ => self.item(visitor),
+            }
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for &mut Reader<'de> {
+    type Error = DecodeError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.peek()? & MAJOR == BYTES {
+            if self.is_like_json {
+                self.extras.byte_strings += 1;
+                return self.deserialize_seq(visitor);
+            }
+            self.is_in_doubt = true;
+        }
+        self.item(visitor)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let before = (self.extras, self.is_in_doubt);
+        let value = self.item(visitor);
+        (self.extras, self.is_in_doubt) = before;
+        value
+    }
+
+    #[inline]
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_struct("", &[], visitor)
+    }
+
     scalars! {
         deserialize_bool visit_bool
         deserialize_i8 visit_i64 deserialize_i16 visit_i64 deserialize_i32 visit_i64 deserialize_i64 visit_i64 deserialize_i128 visit_i128
@@ -237,7 +278,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.peek()? == SOME[0] {
             self.argument()?;
-            self.has_read_some = true;
+            self.count_some();
         } else if self.eat(NULL) {
             return visitor.visit_none();
         }
@@ -252,7 +293,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     ) -> Result<V::Value> {
         // `RawValue` writes a struct, but asks for a newtype.
         if name.starts_with("$serde_json::") {
-            return self.deserialize_any(visitor);
+            return self.item(visitor);
         }
         visitor.visit_newtype_struct(self)
     }
@@ -265,7 +306,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
                 let bytes = self.bytes()?.iter().copied();
                 SeqDeserializer::new(bytes).deserialize_any(visitor)
             }
-            _ => self.deserialize_any(visitor),
+            _ => self.item(visitor),
         }
     }
 
@@ -304,7 +345,10 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
-    forward_to_deserialize_any! { f32 f64 char str string bytes byte_buf unit unit_struct tuple_struct map identifier ignored_any }
+    items! {
+        deserialize_f32() deserialize_f64() deserialize_char() deserialize_str() deserialize_string() deserialize_identifier()
+        deserialize_bytes() deserialize_byte_buf() deserialize_unit() deserialize_unit_struct(Name) deserialize_tuple_struct(Name, usize)
+    }
 }
 
 /// The rest of an array or a map.

@@ -3,8 +3,8 @@
 use serde::{Serialize, Serializer, ser};
 
 use super::head::{
-    ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BYTES, FALSE, FLOAT_32, FLOAT_64, MAJOR, MAP, NEGATIVE,
-    NULL, SOME, TEXT, TRUE, UNSIGNED, is_nullish,
+    ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BYTES, Extras, FALSE, FLOAT_32, FLOAT_64, MAJOR, MAP,
+    NEGATIVE, NULL, SOME, TEXT, TRUE, UNSIGNED, is_nullish,
 };
 
 /// The text with which a type's `Serialize` has failed.
@@ -12,13 +12,17 @@ pub(super) type Error = serde::de::value::Error;
 type Result<T = ()> = std::result::Result<T, Error>;
 type Name = &'static str;
 
-pub(super) struct Writer(pub(super) Vec<u8>);
+#[derive(Default)]
+pub(super) struct Writer {
+    pub(super) bytes: Vec<u8>,
+    pub(super) extras: Extras,
+}
 
 impl Writer {
     #[inline]
     fn head(&mut self, major: u8, argument: u64) {
         if argument < 24 {
-            self.0.push(major | argument as u8);
+            self.bytes.push(major | argument as u8);
         } else {
             self.long_head(major, argument);
         }
@@ -35,14 +39,14 @@ impl Writer {
 
     #[inline]
     fn fixed<const N: usize>(&mut self, first: u8, bytes: [u8; N]) {
-        self.0.push(first);
-        self.0.extend_from_slice(&bytes);
+        self.bytes.push(first);
+        self.bytes.extend_from_slice(&bytes);
     }
 
     #[inline]
     fn string(&mut self, major: u8, bytes: &[u8]) {
         self.head(major, bytes.len() as u64);
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
     }
 
     #[inline]
@@ -63,7 +67,7 @@ impl Writer {
         if let Ok(argument) = argument.try_into() {
             return self.head(major, argument);
         }
-        self.0.push(tag);
+        self.bytes.push(tag);
         self.string(
             BYTES,
             &argument.to_be_bytes()[argument.leading_zeros() as usize / 8..],
@@ -80,10 +84,10 @@ impl Writer {
 
     #[inline]
     fn open(&mut self, major: u8, announced: usize) -> Result<Parts<'_>> {
-        let start = self.0.len();
+        let start = self.bytes.len();
         self.head(major, announced as u64);
         Ok(Parts {
-            head: start..self.0.len(),
+            head: start..self.bytes.len(),
             writer: self,
             announced,
             count: 0,
@@ -92,9 +96,9 @@ impl Writer {
 
     #[cold]
     fn correct_head(&mut self, head: std::ops::Range<usize>, count: usize) {
-        let mut correct = Self(Vec::new());
-        correct.head(self.0[head.start] & MAJOR, count as u64);
-        self.0.splice(head, correct.0);
+        let mut correct = Self::default();
+        correct.head(self.bytes[head.start] & MAJOR, count as u64);
+        self.bytes.splice(head, correct.bytes);
     }
 }
 
@@ -125,7 +129,7 @@ impl<'a> Serializer for &'a mut Writer {
     type Error = Error;
 
     scalars! {
-        serialize_bool(bool) => |out, value| out.0.push(if value { TRUE } else { FALSE });
+        serialize_bool(bool) => |out, value| out.bytes.push(if value { TRUE } else { FALSE });
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) => |out, value| out.signed(value.into());
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) => |out, value| out.unsigned(value.into());
         serialize_i128(i128) => |out, value| out.signed(value);
@@ -134,8 +138,11 @@ impl<'a> Serializer for &'a mut Writer {
         serialize_f64(f64) => |out, value| out.fixed(FLOAT_64, value.to_be_bytes());
         serialize_char(char) => |out, value| out.string(TEXT, value.encode_utf8(&mut [0; 4]).as_bytes());
         serialize_str(&str) => |out, value| out.string(TEXT, value.as_bytes());
-        serialize_bytes(&[u8]) => |out, value| out.string(BYTES, value);
-        serialize_unit_struct(Name) => |out, _name| out.0.push(NULL);
+        serialize_bytes(&[u8]) => |out, value| {
+            out.extras.byte_strings += 1;
+            out.string(BYTES, value);
+        };
+        serialize_unit_struct(Name) => |out, _name| out.bytes.push(NULL);
     }
 
     containers! {
@@ -160,10 +167,11 @@ impl<'a> Serializer for &'a mut Writer {
 
     #[inline]
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
-        let start = self.0.len();
+        let start = self.bytes.len();
         value.serialize(&mut *self)?;
-        if is_nullish(&self.0[start..]) {
-            self.0.splice(start..start, SOME);
+        if is_nullish(&self.bytes[start..]) {
+            self.bytes.splice(start..start, SOME);
+            self.extras.somes += 1;
         }
         Ok(())
     }

@@ -1,0 +1,44 @@
+//! [`Lendable`]: the owned type of a borrowed slice. Generated code uses no other trait for such an argument, so that the compiler
+//! reports an unsuitable element once.
+
+#![allow(missing_docs, reason = "only generated code uses these items")]
+
+use serde::Serializer;
+
+use super::describe::{Part, Transferable};
+use crate::proto::{
+    DecodeError, FieldType, Input, Schema, WireType,
+    picked::Sendable,
+    record::{Sink, field_functions},
+    via::{Put, Via},
+};
+
+#[diagnostic::on_unimplemented(
+    message = "`&{Slice}` cannot be sent in a call",
+    label = "not a type that a call can carry",
+    note = "a struct or enum of your own needs `#[message]`",
+    note = "any other type needs `#[derive(Serialize, Deserialize)]`, and `#[iroh_service(serde)]` before the trait"
+)]
+pub trait Lendable<Slice: ?Sized, const WAY: u8>: Sized {
+    const PART: Part;
+    const WITHOUT_EFFECTS: Part;
+
+    field_functions!();
+
+    fn emit_slice<O: Sink>(value: &Slice, tag: u32, sink: &mut O);
+}
+
+#[diagnostic::do_not_recommend]
+impl<T, Slice: ?Sized, const WAY: u8> Lendable<Slice, WAY> for T
+where
+    T: Sendable<WAY, Via: Put<Slice>> + Transferable<WAY>,
+{
+    const PART: Part = <T as Transferable<WAY>>::PART;
+    const WITHOUT_EFFECTS: Part = <T as Transferable<WAY>>::WITHOUT_EFFECTS;
+
+    type Via = <T as Sendable<WAY>>::Via;
+
+    fn emit_slice<O: Sink>(value: &Slice, tag: u32, sink: &mut O) {
+        <T as Sendable<WAY>>::emit_borrowed(value, tag, sink);
+    }
+}
