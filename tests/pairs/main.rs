@@ -5,14 +5,20 @@
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
+mod decoded;
+mod forms;
 mod meaning;
+mod protobuf;
 mod sample;
 
 #[allow(unused, clippy::all, clippy::use_self, reason = "it is generated")]
 mod generated {
     use std::{
+        borrow::Cow,
         collections::BTreeMap,
         net::IpAddr,
+        num::NonZero,
+        ops::{Bound, Range, RangeFrom, RangeInclusive},
         path::PathBuf,
         sync::Arc,
         time::{Duration, SystemTime},
@@ -23,6 +29,7 @@ mod generated {
 
     use crate::{
         Expected, Log, Pair, Side,
+        forms::{ARGUMENTS, ITEM, NextNote, Note, Page, ordered},
         meaning::Meaning,
         only, received,
         sample::{Random, Sample},
@@ -40,7 +47,7 @@ use std::{
 use blixard_harness::seed::Seed;
 use blixard_rpc::{
     Channel, Code, Memory, Router, Status, Streaming, call::CallError, connect,
-    dispatch::BoxFuture, serve,
+    dispatch::BoxFuture, method::ServiceDescriptor, serve,
 };
 use generated::PAIRS;
 use meaning::Meaning;
@@ -121,6 +128,8 @@ struct Pair {
     seed: u64,
     edits: &'static str,
     expected: Expected,
+    /// Identities of the variants that one version sends and the other cannot represent.
+    fatal_variants: &'static [usize],
     sides: [Side; 2],
 }
 
@@ -137,6 +146,11 @@ enum Expected {
 struct Side {
     /// Identities of the variants that this version knows.
     variants: &'static [usize],
+    /// Identities of the members, with their names in the `.proto` file.
+    names: &'static [(usize, &'static str)],
+    /// Whether the `.proto` file contains the error enum.
+    describes_error: bool,
+    descriptor: fn() -> &'static ServiceDescriptor,
     serve: fn(Router, Log) -> Router,
     /// Calls with random arguments, and returns their meaning and the outcome.
     call: fn(Channel, Random) -> BoxFuture<'static, Handled>,
@@ -184,11 +198,9 @@ fn stream<T: Send + 'static, E: CallError>(item: Result<T, E>) -> Streaming<T, E
 async fn only<T: Send + 'static, E: CallError>(
     items: Result<Streaming<T, E>, Status>,
 ) -> Result<T, E> {
-    Ok(items?
-        .collect()
-        .await?
-        .pop()
-        .expect("each stream has one item"))
+    let mut items = items?.collect().await?;
+    let only = items.pop().filter(|_| items.is_empty());
+    Ok(only.ok_or_else(|| Status::data_loss("the stream was sent with one item"))?)
 }
 
 /// The result of the calls of a pair, in both directions.
@@ -197,7 +209,7 @@ struct Outcome {
     /// A value that has arrived with another meaning.
     wrong: Option<String>,
     refusal: Option<String>,
-    /// Another failure of a call whose numbers fit into all types.
+    /// Another failure of a call whose values both versions can represent.
     failure: Option<String>,
 }
 
@@ -220,6 +232,10 @@ async fn check<K>(connect: impl AsyncFn(Router) -> (Channel, K)) {
         faults.extend(fault.map(|it| format!("pair {} {}: {it}", pair.seed, pair.edits)));
     }
     println!("{counts:?}");
+    assert_none(&faults);
+}
+
+fn assert_none(faults: &[String]) {
     assert!(
         faults.is_empty(),
         "in {}/pairs.rs:\n{}",
@@ -247,6 +263,7 @@ async fn run<K>(connect: impl AsyncFn(Router) -> (Channel, K)) -> Vec<Outcome> {
                 let mut random = || Random {
                     seed: seed.branch(),
                     is_small,
+                    has_negative_zero: true,
                 };
                 *log.0.lock().unwrap() = (Some(random()), None);
                 let (sent, got) = (client.call)(channel.clone(), random()).await;
@@ -257,6 +274,11 @@ async fn run<K>(connect: impl AsyncFn(Router) -> (Channel, K)) -> Vec<Outcome> {
                 {
                     outcome.wrong = Some(format!("sent {sent:?}, and the handler got {arrived:?}"));
                 }
+                let last = match &handled {
+                    Some((_, Ok(returned) | Err(returned))) => returned,
+                    None => &sent,
+                };
+                let must_arrive = is_small && !last.contains(pair.fatal_variants);
                 match (handled.map(|it| it.1), got) {
                     (None, Err(Meaning::Failed(Code::FailedPrecondition, why))) => {
                         assert!(
@@ -267,8 +289,10 @@ async fn run<K>(connect: impl AsyncFn(Router) -> (Channel, K)) -> Vec<Outcome> {
                         break;
                     }
                     (_, Err(Meaning::Failed(Code::Internal, why))) => {
-                        outcome.failure =
-                            outcome.failure.take().or_else(|| is_small.then_some(why));
+                        outcome.failure = outcome
+                            .failure
+                            .take()
+                            .or_else(|| must_arrive.then_some(why));
                     }
                     (Some(Ok(returned)), Ok(got)) | (Some(Err(returned)), Err(got))
                         if returned.arrives_as(&got, client.variants) =>
@@ -276,7 +300,7 @@ async fn run<K>(connect: impl AsyncFn(Router) -> (Channel, K)) -> Vec<Outcome> {
                         // A typed error that the client knows must arrive as that error.
                         if let (Meaning::Variant(identity, ..), Meaning::Failed(..)) =
                             (&returned, &got)
-                            && is_small
+                            && must_arrive
                             && client.variants.contains(identity)
                         {
                             outcome.failure =

@@ -45,10 +45,34 @@ pub(crate) enum Edit {
     UndeclareError,
     /// Returns another enum with the same name.
     ReplaceError,
+    /// Replaces a type with another of the same encoding, such as `String` with `Arc<str>`.
+    Respell,
+    Alias,
+    /// Changes between a plain number, `NonZero` and 128 bits.
+    RetypeNumber,
+    RetypeKey,
+    /// Replaces a range, a `Result`, a map or a tuple with a form that has similar bytes.
+    RetypeForm,
+    /// Adds or removes a value of a tuple.
+    Resize,
+    /// Puts `#[convert(serde)]` on a field.
+    Convert,
+    /// Replaces a serde type with its next version.
+    Evolve,
+    /// Puts `#[not_sent]` on a field.
+    Withhold,
+    /// Adds or removes the names of all fields.
+    ToggleNames,
+    /// Adds or removes the `#[unknown]` variant.
+    ToggleUnknown,
+    /// Changes what no peer may notice: `Drop`, a type parameter, references and the setting `serde`.
+    Restyle,
+    /// Adds the first argument beside a stream.
+    Accompany,
 }
 
 impl Edit {
-    pub(crate) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 37] = [
         Self::Append,
         Self::Insert,
         Self::Remove,
@@ -73,12 +97,27 @@ impl Edit {
         Self::RetypeBytes,
         Self::UndeclareError,
         Self::ReplaceError,
+        Self::Respell,
+        Self::Alias,
+        Self::RetypeNumber,
+        Self::RetypeKey,
+        Self::RetypeForm,
+        Self::Resize,
+        Self::Convert,
+        Self::Evolve,
+        Self::Withhold,
+        Self::ToggleNames,
+        Self::ToggleUnknown,
+        Self::Restyle,
+        Self::Accompany,
     ];
 
     /// Edits a random place of `new`. Returns `false` and changes nothing if the edit does not suit that place.
     pub(crate) fn apply(self, old: &mut Service, new: &mut Service, random: &mut Random) -> bool {
         let mut edited = (old.clone(), new.clone());
-        let is_done = self.edit(&mut edited.0, &mut edited.1, random).is_some();
+        let is_done = self.edit(&mut edited.0, &mut edited.1, random).is_some()
+            && edited.0.is_supported()
+            && edited.1.is_supported();
         if is_done {
             (*old, *new) = edited;
         }
@@ -96,10 +135,21 @@ impl Edit {
         let (declaration, kind) = (&mut new.declarations[index], old.declarations[index].kind);
         let count = declaration.members.len();
         let at = random.below(count.max(1));
-        // An enum needs a variant, and a variant with the number 0.
-        let may_go = at < count
-            && (!matches!(kind, Kind::Enum | Kind::Error)
-                || declaration.members[at].tag != 1 && declaration.compiled().count() > 1);
+        // An enum needs a variant, and a single value without a name is another form.
+        let fewest = if declaration.is_positional {
+            2
+        } else {
+            usize::from(declaration.is_enum())
+        };
+        let may_go = at < count && declaration.compiled().count() > fewest;
+        // The value of an alias or a newtype is no field. Its type must stay ordered if it is a key.
+        require(
+            !matches!(kind, Kind::Alias | Kind::Newtype)
+                || matches!(
+                    self,
+                    Self::Widen | Self::Narrow | Self::Respell | Self::RetypeNumber
+                ),
+        )?;
         match self {
             Self::Append | Self::Insert => {
                 require(matches!(self, Self::Append) || at < count)?;
@@ -115,8 +165,7 @@ impl Edit {
             }
             Self::Remove => {
                 require(may_go)?;
-                let removed = declaration.members.remove(at);
-                new.is_retyped |= requires_value(new, removed.data.as_ref());
+                declaration.members.remove(at);
             }
             Self::Swap | Self::SwapAlike => {
                 let other = random.below(count.max(1));
@@ -124,7 +173,10 @@ impl Edit {
                 let [one, two] = [at, other].map(|it| &declaration.members[it].data);
                 require(
                     matches!(self, Self::Swap)
-                        || one.is_some() && one == two && !declaration.is_tagged,
+                        || one.is_some()
+                            && one == two
+                            && !declaration.is_tagged
+                            && !declaration.is_positional,
                 )?;
                 declaration.members.swap(at, other);
             }
@@ -155,7 +207,6 @@ impl Edit {
                     other.is_gated = true;
                     old.declarations[index].members.push(other);
                 }
-                new.is_retyped |= requires_value(new, gated.data.as_ref());
             }
             Self::Reshape => {
                 require(
@@ -212,98 +263,90 @@ impl Edit {
                     new.error = Some(random.declaration(new, Kind::Error, 1));
                 }
             }
+            Self::Withhold => {
+                require(matches!(kind, Kind::Struct | Kind::Fields) && !old.is_in_key(index))?;
+                let member = declaration.members.get_mut(at)?;
+                require(matches!(
+                    member.data,
+                    Some(Type::Scalar("u32" | "u64" | "i32" | "String"))
+                ))?;
+                member.is_local = true;
+            }
+            Self::Convert => {
+                require(!declaration.is_tagged)?;
+                let member = declaration.members.get_mut(at).filter(|it| !it.is_local)?;
+                let Some(Type::Scalar(name @ ("u32" | "i128" | "f64" | "String" | "Vec<u8>"))) =
+                    member.data
+                else {
+                    return None;
+                };
+                member.data = Some(Type::Serde(name));
+                new.is_retyped = true;
+            }
+            Self::ToggleNames => {
+                require(
+                    matches!(kind, Kind::Struct | Kind::Fields)
+                        && declaration.compiled().count() > 1,
+                )?;
+                declaration.is_positional ^= true;
+            }
+            Self::ToggleUnknown => {
+                require(kind == Kind::Enum)?;
+                declaration.is_closed ^= true;
+            }
+            Self::Restyle => {
+                require(matches!(kind, Kind::Struct | Kind::Enum))?;
+                declaration.has_drop ^= true;
+                declaration.is_generic ^= true;
+                new.has_serde ^= true;
+                for argument in &mut new.declarations[0].members {
+                    argument.is_borrowed ^= true;
+                }
+            }
+            Self::Accompany => {
+                require(index == 0 && count == 0 && old.declarations[0].members.is_empty())?;
+                // The declarations of the items need the same indexes in both versions.
+                require(old.items.is_none() && old.declarations.len() == new.declarations.len())?;
+                old.items = Some(random.field(old, 1));
+                new.items.clone_from(&old.items);
+                new.declarations
+                    .extend_from_slice(&old.declarations[new.declarations.len()..]);
+                random.append(new, 0, 1);
+            }
             Self::PointResult => {
                 require(new.is_message(&new.result))?;
-                new.result = Self::Point.retype(new.result.clone(), new, random)?;
+                new.result = Self::Point.replace(new.result.clone(), new, random)?;
+            }
+            _ if new.items.is_some() && random.below(4) == 0 => {
+                new.items = Some(self.retype(new.items.clone()?, new, random)?);
             }
             _ if random.below(4) == 0 => {
                 new.result = self.retype(new.result.clone(), new, random)?
             }
             _ => {
                 // The rules of protobuf alone apply to a chosen number, and they accept most other types.
-                require(
-                    !declaration.is_tagged
-                        || matches!(self, Self::Widen | Self::Narrow | Self::Point),
-                )?;
-                let before = declaration.members.get(at)?.data.clone()?;
+                require(!declaration.is_tagged || self.is_compatible())?;
+                let before = declaration
+                    .members
+                    .get(at)
+                    .filter(|it| !it.is_local)?
+                    .data
+                    .clone()?;
                 require(!is_fields(new, &before))?;
                 let after = self.retype(before, new, random)?;
-                require(!after.is_container() || !matches!(kind, Kind::Enum | Kind::Error))?;
                 new.declarations[index].members[at].data = Some(after);
             }
         }
         Some(())
     }
-
-    fn retype(self, before: Type, new: &mut Service, random: &mut Random) -> Option<Type> {
-        let around = |kind, inner, new: &mut Service, random: &mut Random| {
-            let members = vec![random.member(1, Some(inner))];
-            new.declare(Declaration {
-                members,
-                is_tagged: false,
-                ..random.empty(kind)
-            })
-        };
-        new.is_retyped |= matches!(
-            self,
-            Self::Retype | Self::RetypeBytes | Self::Contain | Self::Nest | Self::Unwrap
-        );
-        Some(match (self, before) {
-            (Self::Widen | Self::Narrow, Type::Scalar(name)) => {
-                let family = [["u16", "u32", "u64"], ["i16", "i32", "i64"]]
-                    .into_iter()
-                    .find(|it| it.contains(&name))?;
-                let at = family.iter().position(|it| *it == name)?;
-                let others = if matches!(self, Self::Widen) {
-                    &family[at + 1..]
-                } else {
-                    &family[..at]
-                };
-                require(!others.is_empty())?;
-                Type::Scalar(random.pick(others))
-            }
-            (Self::Widen | Self::Narrow, Type::Map(key, value)) if random.below(2) == 0 => {
-                Type::Map(Box::new(self.retype(*key, new, random)?), value)
-            }
-            (
-                Self::Widen | Self::Narrow | Self::Retype | Self::RetypeBytes,
-                Type::Map(key, value),
-            ) => Type::Map(key, Box::new(self.retype(*value, new, random)?)),
-            (
-                Self::Widen | Self::Narrow | Self::Retype | Self::RetypeBytes,
-                Type::Within(outer, inner),
-            ) => Type::within(outer, self.retype(*inner, new, random)?),
-            (Self::RetypeBytes, Type::Scalar(name)) => {
-                let family = [
-                    "String", "Vec<u8>", "[u8; 2]", "[u8; 3]", "PathBuf", "Uuid", "IpAddr",
-                ];
-                require(family.contains(&name))?;
-                Type::Scalar(random.pick(&family))
-            }
-            (Self::Retype, Type::Scalar(_)) => random.value(new, 1),
-            (Self::Retype, _) => random.value(new, 0),
-            (Self::Contain, before) if !before.is_container() => {
-                Type::within(random.pick(&["Option", "Vec"]), before)
-            }
-            (Self::Point, before) if !before.is_container() => {
-                match random.pick(&["Box", "Arc", ""]) {
-                    "" => around(Kind::Newtype, before, new, random),
-                    pointer => Type::within(pointer, before),
-                }
-            }
-            (Self::Nest, before) => around(Kind::Around, before, new, random),
-            (Self::Unwrap, Type::Within(_, inner)) => *inner,
-            _ => return None,
-        })
-    }
 }
 
-fn require(condition: bool) -> Option<()> {
+pub(crate) fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 
 fn is_fields(service: &Service, of: &Type) -> bool {
-    matches!(of, Type::Declared(index) if service.declarations[*index].kind == Kind::Fields)
+    service.declared(of, Kind::Fields).is_some()
 }
 
 fn is_bundle(service: &Service, member: &Member) -> bool {
@@ -312,16 +355,5 @@ fn is_bundle(service: &Service, member: &Member) -> bool {
 
 /// Returns whether a missing value of this type is an error.
 fn requires_value(service: &Service, of: Option<&Type>) -> bool {
-    match of {
-        Some(Type::Scalar(name)) => ["IpAddr", "Json<String>"].contains(name),
-        Some(Type::Within("Box" | "Arc", inner)) => requires_value(service, Some(inner)),
-        Some(Type::Declared(index)) => {
-            let declaration = &service.declarations[*index];
-            declaration.kind != Kind::Enum
-                && declaration
-                    .compiled()
-                    .any(|it| requires_value(service, it.data.as_ref()))
-        }
-        _ => false,
-    }
+    of.is_some_and(|it| service.requires(it))
 }

@@ -1,12 +1,13 @@
 //! Writes pairs of services: a random one, and the same after one to three edits.
 //!
-//! `PAIRS=100..600` selects the seeds. The generator knows nothing of the comparison that it tests.
+//! `PAIRS=100..560` selects the seeds. The generator knows nothing of the comparison that it tests.
 
 mod edit;
 mod model;
 mod oracle;
 mod print;
 mod random;
+mod retype;
 #[allow(dead_code, unreachable_pub, reason = "the tests use the rest")]
 #[path = "../../harness/src/seed.rs"]
 mod seed;
@@ -29,19 +30,20 @@ fn main() -> io::Result<()> {
         let mut random = Random::new(seed);
         // The first edit depends only on the seed, so that a short range has every kind.
         let first = Edit::ALL[seed as usize % Edit::ALL.len()];
+        let is_single = (seed as usize) < Edit::ALL.len();
         let (mut old, mut new) = loop {
             let mut old = random.service();
             let mut new = old.clone();
-            if first.apply(&mut old, &mut new, &mut random) {
+            // A test expects these pairs to be misread without the comparison, which tags and enums can prevent.
+            let is_unfit = is_single
+                && matches!(first, Edit::GateAlike | Edit::Alternative)
+                && old.used().any(|it| it.is_tagged || it.is_enum());
+            if !is_unfit && first.apply(&mut old, &mut new, &mut random) {
                 break (old, new);
             }
         };
         let mut edits = vec![first];
-        let count = if (seed as usize) < Edit::ALL.len() {
-            1
-        } else {
-            1 + random.below(3)
-        };
+        let count = if is_single { 1 } else { 1 + random.below(3) };
         // Some services allow no further edit.
         for _ in 0..200 {
             let edit = random.pick(&Edit::ALL);
@@ -50,11 +52,12 @@ fn main() -> io::Result<()> {
             }
         }
         let expected = oracle::expected(&old, &new);
+        let fatal = oracle::fatal_variants(&old, &new);
         let both = [&old, &new];
         let streams = Streams {
             request: both
                 .iter()
-                .all(|it| it.only_argument().is_some_and(Type::is_item))
+                .all(|it| it.items.is_none() && it.only_argument().is_some_and(Type::is_item))
                 && random.below(2) == 0,
             response: both.iter().all(|it| it.result.is_item()) && random.below(3) == 0,
         };
@@ -63,7 +66,7 @@ fn main() -> io::Result<()> {
         modules += &print::module(&format!("old_{seed}"), seed, &old, streams, has_package);
         modules += &print::module(&format!("new_{seed}"), seed, &new, streams, has_package);
         list += &format!(
-            "Pair {{ seed: {seed}, edits: \"{edits:?}\", expected: Expected::{expected}, sides: [old_{seed}::SIDE, new_{seed}::SIDE] }},\n"
+            "Pair {{ seed: {seed}, edits: \"{edits:?}\", expected: Expected::{expected}, fatal_variants: &{fatal:?}, sides: [old_{seed}::SIDE, new_{seed}::SIDE] }},\n"
         );
     }
     let folder = env::var_os("OUT_DIR").expect("cargo sets the folder");
@@ -72,4 +75,4 @@ fn main() -> io::Result<()> {
 }
 
 /// The seeds of a usual run.
-const SEEDS: &str = "0..70";
+const SEEDS: &str = "0..56";

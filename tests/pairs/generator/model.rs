@@ -5,10 +5,14 @@
 pub(crate) struct Service {
     /// The first declaration is the list of arguments. Edits only append declarations.
     pub(crate) declarations: Vec<Declaration>,
+    /// The items of a stream beside the arguments.
+    pub(crate) items: Option<Type>,
     pub(crate) result: Type,
     pub(crate) error: Option<usize>,
     /// Otherwise the method returns a plain status, which the caller converts.
     pub(crate) declares_error: bool,
+    /// Whether the trait has the setting `serde` even if no type needs it.
+    pub(crate) has_serde: bool,
     /// Whether an edit has changed a type in a way that a peer may refuse.
     pub(crate) is_retyped: bool,
 }
@@ -23,8 +27,13 @@ pub(crate) struct Streams {
 impl Service {
     /// Returns the declarations without an error that another has replaced.
     pub(crate) fn used(&self) -> impl Iterator<Item = &Declaration> {
-        let all = self.declarations.iter().enumerate();
-        all.filter_map(|(at, it)| (it.kind != Kind::Error || self.error == Some(at)).then_some(it))
+        self.indexes().map(|it| &self.declarations[it])
+    }
+
+    /// Returns the indexes of the [`used`](Self::used) declarations.
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = usize> {
+        (0..self.declarations.len())
+            .filter(|at| self.declarations[*at].kind != Kind::Error || self.error == Some(*at))
     }
 
     /// Returns the type of the argument of a method that has only one, without a tag.
@@ -41,16 +50,96 @@ impl Service {
 
     /// Returns whether the type is a message of its own as an argument or a result, and not a field of one.
     pub(crate) fn is_message(&self, of: &Type) -> bool {
-        matches!(of, Type::Declared(index) if match self.declarations[*index].kind {
-            Kind::Struct | Kind::Around | Kind::Bundle => true,
-            Kind::Enum => !self.declarations[*index].is_plain(),
+        match self.resolve(of) {
+            Type::Declared(index) => match self.declarations[*index].kind {
+                Kind::Struct | Kind::Around | Kind::Bundle => true,
+                Kind::Enum => !self.declarations[*index].is_plain(),
+                _ => false,
+            },
+            Type::Within("Box", inner) => self.is_message(inner),
+            other => matches!(other, Type::Within("Page", _)),
+        }
+    }
+
+    /// Returns the type behind any aliases.
+    pub(crate) fn resolve<'a>(&'a self, of: &'a Type) -> &'a Type {
+        let inner = self
+            .declared(of, Kind::Alias)
+            .and_then(|it| it.types().next());
+        inner.map_or(of, |it| self.resolve(it))
+    }
+
+    /// Returns the declaration of a type, if it has this kind.
+    pub(crate) fn declared(&self, of: &Type, kind: Kind) -> Option<&Declaration> {
+        match of {
+            Type::Declared(index) => Some(&self.declarations[*index]).filter(|it| it.kind == kind),
+            _ => None,
+        }
+    }
+
+    /// Returns a type and all types that it contains.
+    fn reachable<'a>(&'a self, of: &'a Type) -> Vec<&'a Type> {
+        let parts = match of {
+            Type::Scalar(_) | Type::Serde(_) => vec![],
+            Type::Declared(index) => self.declarations[*index].types().collect(),
+            Type::Within(_, inner) => vec![&**inner],
+            Type::Map(one, other) | Type::Result(one, other) => vec![&**one, other],
+            Type::Tuple(parts) => parts.iter().collect(),
+        };
+        parts
+            .into_iter()
+            .flat_map(|it| self.reachable(it))
+            .chain([of])
+            .collect()
+    }
+
+    fn types(&self) -> impl Iterator<Item = &Type> {
+        let members = self.declarations.iter().flat_map(Declaration::types);
+        let roots = members.chain(&self.items).chain([&self.result]);
+        roots.flat_map(|it| self.reachable(it))
+    }
+
+    /// Returns whether each `RangeInclusive` has ends with `Clone`, which the library requires and generated types lack.
+    pub(crate) fn is_supported(&self) -> bool {
+        self.types().all(|it| match it {
+            Type::Within("RangeInclusive", end) => {
+                matches!(**end, Type::Scalar(name) if name != "Json<String>")
+            }
+            _ => true,
+        })
+    }
+
+    /// Returns whether the key of a map contains this declaration.
+    pub(crate) fn is_in_key(&self, index: usize) -> bool {
+        self.types().any(|it| match it {
+            Type::Map(key, _) => self.reachable(key).contains(&&Type::Declared(index)),
             _ => false,
         })
     }
 
+    /// Returns whether a missing value of this type is an error.
+    pub(crate) fn requires(&self, of: &Type) -> bool {
+        match of {
+            Type::Scalar(name) => {
+                ["IpAddr", "Json<String>"].contains(name) || name.starts_with("NonZero")
+            }
+            Type::Serde(name) => !name.starts_with("Option") && !name.starts_with("Vec"),
+            Type::Result(..) | Type::Within("Bound", _) => true,
+            Type::Within("Box" | "Arc" | "Range" | "RangeInclusive" | "RangeFrom", inner) => {
+                self.requires(inner)
+            }
+            Type::Within(..) | Type::Map(..) => false,
+            Type::Tuple(parts) => parts.iter().any(|it| self.requires(it)),
+            Type::Declared(index) => match &self.declarations[*index] {
+                it if it.kind == Kind::Enum => it.is_closed && !it.has_zero(),
+                it => it.types().any(|it| self.requires(it)),
+            },
+        }
+    }
+
     /// Returns whether the only argument is the whole request.
     pub(crate) fn takes_message(&self) -> bool {
-        self.only_argument().is_some_and(|it| self.is_message(it))
+        self.items.is_none() && self.only_argument().is_some_and(|it| self.is_message(it))
     }
 
     pub(crate) fn declare(&mut self, declaration: Declaration) -> Type {
@@ -65,6 +154,13 @@ pub(crate) struct Declaration {
     pub(crate) name: usize,
     /// Whether each member states its number.
     pub(crate) is_tagged: bool,
+    /// Whether the fields have no names.
+    pub(crate) is_positional: bool,
+    /// Whether an enum lacks an `#[unknown]` variant.
+    pub(crate) is_closed: bool,
+    /// Whether the type of the first member is a parameter.
+    pub(crate) is_generic: bool,
+    pub(crate) has_drop: bool,
     pub(crate) members: Vec<Member>,
 }
 
@@ -73,13 +169,30 @@ impl Declaration {
         self.members.iter().filter(|it| !it.is_gated)
     }
 
-    /// Returns the compiled members with their numbers.
+    pub(crate) fn types(&self) -> impl Iterator<Item = &Type> {
+        self.compiled().flat_map(|it| &it.data)
+    }
+
+    /// Returns whether an enum without data has the number 0, which is the tag 1 here.
+    pub(crate) fn has_zero(&self) -> bool {
+        self.is_plain() && self.numbered().iter().any(|it| it.0 == 1)
+    }
+
+    pub(crate) fn is_enum(&self) -> bool {
+        matches!(self.kind, Kind::Enum | Kind::Error)
+    }
+
+    /// Returns the members that are sent, with their numbers.
     pub(crate) fn numbered(&self) -> Vec<(usize, &Member)> {
         let number = |(at, member): (usize, _)| {
             let member: &Member = member;
             (if self.is_tagged { member.tag } else { at + 1 }, member)
         };
-        self.compiled().enumerate().map(number).collect()
+        self.compiled()
+            .enumerate()
+            .map(number)
+            .filter(|it| !it.1.is_local)
+            .collect()
     }
 
     pub(crate) fn is_plain(&self) -> bool {
@@ -93,10 +206,11 @@ pub(crate) enum Kind {
     Struct,
     Enum,
     Error,
-    /// The named fields of a variant.
+    /// The fields of a variant.
     Fields,
     /// A struct around one value without a name.
     Newtype,
+    Alias,
     /// A struct that an edit has put around a value, which is its first field.
     Around,
     /// A struct that an edit has made of the arguments.
@@ -112,6 +226,10 @@ pub(crate) struct Member {
     pub(crate) tag: usize,
     /// Whether `#[cfg]` removes the member.
     pub(crate) is_gated: bool,
+    /// Whether a field has `#[not_sent]`.
+    pub(crate) is_local: bool,
+    /// Whether an argument is a reference.
+    pub(crate) is_borrowed: bool,
     /// `None` for a variant without data.
     pub(crate) data: Option<Type>,
 }
@@ -120,9 +238,13 @@ pub(crate) struct Member {
 pub(crate) enum Type {
     Scalar(&'static str),
     Declared(usize),
-    /// `Option`, `Vec`, `Box` or `Arc`.
+    /// A type that is sent as CBOR. It is never inside of a container.
+    Serde(&'static str),
+    /// A type with one parameter. `Slice` stands for `Box<[T]>`.
     Within(&'static str, Box<Self>),
     Map(Box<Self>, Box<Self>),
+    Result(Box<Self>, Box<Self>),
+    Tuple(Vec<Self>),
 }
 
 impl Type {
@@ -130,16 +252,13 @@ impl Type {
         Self::Within(outer, Box::new(inner))
     }
 
-    /// Returns whether a stream can have items of this type.
-    pub(crate) fn is_item(&self) -> bool {
-        matches!(
-            self,
-            Self::Declared(_)
-                | Self::Scalar("u32" | "u64" | "i32" | "i64" | "f64" | "String" | "Vec<u8>")
-        )
+    /// Returns whether the type can be sent only through serde.
+    pub(crate) fn is_foreign(&self) -> bool {
+        matches!(self, Self::Serde(name) if name.contains("Note"))
     }
 
-    pub(crate) fn is_container(&self) -> bool {
-        matches!(self, Self::Within("Option" | "Vec", _) | Self::Map(..))
+    /// Returns whether a stream can have items of this type, which takes no attribute there.
+    pub(crate) fn is_item(&self) -> bool {
+        !matches!(self, Self::Serde(_)) || self.is_foreign()
     }
 }

@@ -9,15 +9,20 @@ pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
     if let Some(bundle) = bundle {
         pairs[0].1 = bundle;
     }
+    // Beside a stream, the arguments have a message of their own if there are any, even a single struct.
+    let keeps_arguments =
+        bundle.is_none() && pairs[0].0.members.is_empty() == pairs[0].1.members.is_empty();
     let has_same_form = pairs
         .iter()
         .all(|(old, new)| old.is_plain() == new.is_plain())
         && old.is_message(&old.result) == new.is_message(&new.result)
+        && (old.items.is_none() || keeps_arguments)
         && old.takes_message() == (new.takes_message() && bundle.is_none());
     let is_nested = |inner: &Service, outer: &Service| {
         let arguments = inner.only_argument().zip(outer.only_argument());
         let mut wholes = arguments
             .into_iter()
+            .filter(|_| inner.items.is_none())
             .chain([(&inner.result, &outer.result)]);
         wholes.any(|(value, around)| !inner.is_message(value) && looks_nested(value, around, outer))
     };
@@ -29,12 +34,57 @@ pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
         "Anything"
     } else if has_same_form
         && !new.is_retyped
+        && pairs.iter().enumerate().all(|(at, (before, after))| {
+            keeps_length(before, after)
+                && may_lack(old, at, before, after)
+                && may_lack(new, at, after, before)
+        })
         && pairs.iter().all(|(old, new)| keeps_numbers(old, new))
     {
         "Values"
     } else {
         "ValuesOrRefusal"
     }
+}
+
+/// Returns the variants that fail their call, because the other version has neither them nor `#[unknown]`.
+pub(crate) fn fatal_variants(old: &Service, new: &Service) -> Vec<usize> {
+    let pairs = old.declarations.iter().zip(&new.declarations);
+    pairs
+        .flat_map(|(old, new)| [(old, new), (new, old)])
+        .filter(|(_, reader)| reader.is_closed)
+        .flat_map(|(writer, reader)| surplus(writer, reader))
+        .map(|it| it.identity)
+        .collect()
+}
+
+/// Returns the members that only `own` sends.
+fn surplus<'a>(own: &'a Declaration, other: &'a Declaration) -> impl Iterator<Item = &'a Member> {
+    let members = own.numbered().into_iter().map(|it| it.1);
+    members.filter(|own| {
+        other
+            .numbered()
+            .iter()
+            .all(|it| it.1.identity != own.identity)
+    })
+}
+
+/// Returns whether calls work without the members that only `own` has. In a map, two keys could become equal.
+fn may_lack(service: &Service, index: usize, own: &Declaration, other: &Declaration) -> bool {
+    surplus(own, other).all(|it| {
+        !service.is_in_key(index)
+            && (own.is_enum() || !it.data.iter().any(|it| service.requires(it)))
+    })
+}
+
+/// Returns whether only their order identifies the fields.
+fn is_positional(old: &Declaration, new: &Declaration) -> bool {
+    (old.is_positional || new.is_positional) && !old.is_tagged
+}
+
+/// Returns `false` if the number of values in a tuple has changed.
+fn keeps_length(old: &Declaration, new: &Declaration) -> bool {
+    !is_positional(old, new) || old.numbered().len() == new.numbered().len()
 }
 
 /// Returns whether equal numbers mean the same on both sides, and the reverse.
@@ -46,8 +96,14 @@ fn keeps_numbers(old: &Declaration, new: &Declaration) -> bool {
 /// Returns whether members mean something else now, although renames alone could have led to the
 /// same source. No comparison of two sources can tell these cases apart.
 fn looks_renamed(old: &Declaration, new: &Declaration) -> bool {
-    let is_shown =
-        |of: &Declaration, name| of.members.iter().any(|it| it.is_gated && it.name == name);
+    if is_positional(old, new) {
+        return !keeps_numbers(old, new) && keeps_length(old, new);
+    }
+    let is_shown = |of: &Declaration, name| {
+        of.members
+            .iter()
+            .any(|it| (it.is_gated || it.is_local) && it.name == name)
+    };
     !keeps_numbers(old, new)
         && crossed(old, new).all(|(has_same_number, one, other)| {
             match (has_same_number, one.name == other.name) {
@@ -74,14 +130,19 @@ fn replaces_message(old: &Service, new: &Service) -> bool {
 /// Returns whether a whole request or result is a struct that begins with the other version's `value`,
 /// although no edit has put it there.
 fn looks_nested(value: &Type, around: &Type, outer: &Service) -> bool {
-    let Type::Declared(index) = *around else {
+    let Type::Declared(index) = *outer.resolve(around) else {
         return false;
     };
     let outer = &outer.declarations[index];
     // The type may also have changed within its family. A tag accepts further changes, such as an `Option`.
     let family = |it: &Type| match it {
-        Type::Scalar(name) if name.starts_with(['i', 'u']) => Type::Scalar("i64"),
-        Type::Scalar("Vec<u8>" | "PathBuf" | "Uuid" | "IpAddr") => Type::Scalar("String"),
+        Type::Scalar(name) if name.starts_with(['i', 'u']) || name.starts_with("NonZero") => {
+            Type::Scalar("i64")
+        }
+        Type::Scalar(
+            "Arc<str>" | "Cow<'static, str>" | "Box<[u8]>" | "Vec<u8>" | "PathBuf" | "Uuid"
+            | "IpAddr",
+        ) => Type::Scalar("String"),
         other => other.clone(),
     };
     let is_alike = |it: &Type| {

@@ -37,11 +37,16 @@ impl Random {
             declarations: vec![self.empty(Kind::Arguments)],
             result: Type::Scalar("()"),
             error: None,
+            items: None,
+            has_serde: self.below(4) == 0,
             declares_error: true,
             is_retyped: false,
         };
         for _ in 0..self.pick(&[0, 1, 1, 1, 2, 3]) {
             self.append(&mut service, 0, DEPTH);
+        }
+        if !service.declarations[0].members.is_empty() && self.below(8) == 0 {
+            service.items = Some(self.field(&mut service, 1));
         }
         service.result = self.field(&mut service, DEPTH);
         if self.below(3) == 0 {
@@ -55,6 +60,11 @@ impl Random {
             kind,
             name: self.fresh(),
             is_tagged: self.below(6) == 0,
+            is_positional: false,
+            is_closed: kind == Kind::Enum && self.below(2) == 0,
+            is_generic: matches!(kind, Kind::Struct | Kind::Enum) && self.below(8) == 0,
+            has_drop: matches!(kind, Kind::Struct | Kind::Enum | Kind::Newtype)
+                && self.below(8) == 0,
             members: Vec::new(),
         }
     }
@@ -75,7 +85,25 @@ impl Random {
                     .data = data;
             }
         }
+        let declaration = &mut service.declarations[index];
+        declaration.is_positional =
+            !declaration.is_enum() && declaration.members.len() > 1 && self.below(3) == 0;
+        if declaration.is_plain() && self.below(4) == 0 {
+            // No variant has the number 0.
+            declaration.is_tagged = true;
+            declaration.members.iter_mut().for_each(|it| it.tag += 1);
+        }
         index
+    }
+
+    /// Declares an alias or a struct with `inner` as its only member.
+    pub(crate) fn around(&mut self, service: &mut Service, kind: Kind, inner: Type) -> Type {
+        let members = vec![self.member(1, Some(inner))];
+        service.declare(Declaration {
+            members,
+            is_tagged: false,
+            ..self.empty(kind)
+        })
     }
 
     /// Appends a member. An enum without data stays one.
@@ -103,6 +131,8 @@ impl Random {
             name: identity,
             tag,
             is_gated: false,
+            is_local: false,
+            is_borrowed: self.below(4) == 0,
             data,
         }
     }
@@ -110,7 +140,7 @@ impl Random {
     pub(crate) fn payload(&mut self, service: &mut Service, depth: usize) -> Option<Type> {
         match self.below(3) {
             0 => None,
-            1 => Some(self.value(service, depth)),
+            1 => Some(self.field(service, depth)),
             _ => Some(Type::Declared(self.declaration(
                 service,
                 Kind::Fields,
@@ -120,16 +150,48 @@ impl Random {
     }
 
     pub(crate) fn field(&mut self, service: &mut Service, depth: usize) -> Type {
-        let value = self.value(service, depth);
-        match self.below(14) {
-            0 | 1 => Type::within("Option", value),
-            2 | 3 => Type::within("Vec", value),
-            4 => Type::within(self.pick(&["Option", "Vec"]), Type::within("Vec", value)),
-            5 => Type::Map(
-                Box::new(Type::Scalar(self.pick(&["String", "u32", "i32"]))),
-                Box::new(value),
-            ),
-            _ => value,
+        match self.below(20) {
+            0 => Type::Serde(self.pick(&FOREIGN)),
+            _ => self.nested(service, depth, NESTING),
+        }
+    }
+
+    /// Returns a value inside of at most `levels` containers.
+    fn nested(&mut self, service: &mut Service, depth: usize, levels: usize) -> Type {
+        if levels == 0 || self.below(5) < 3 {
+            return self.value(service, depth);
+        }
+        let inner = self.nested(service, depth, levels - 1);
+        match self.below(18) {
+            0..3 => Type::within("Option", inner),
+            3 => Type::within("Option", Type::within("Option", inner)),
+            4..7 => Type::within("Vec", inner),
+            7..11 => Type::Map(self.key(service, depth).into(), inner.into()),
+            11 | 12 => {
+                let more = (0..self.pick(&[0, 1, 1, 2])).map(|_| self.value(service, 0));
+                Type::Tuple(more.chain([inner]).collect())
+            }
+            13 => Type::Result(inner.into(), self.value(service, depth.min(1)).into()),
+            14 => Type::within(self.pick(&RANGES), inner),
+            15 => Type::within(self.pick(&["Slice", "Page"]), inner),
+            16 => self.around(service, Kind::Alias, inner),
+            _ => self.around(service, Kind::Newtype, inner),
+        }
+    }
+
+    pub(crate) fn key(&mut self, service: &mut Service, depth: usize) -> Type {
+        match self.below(if depth == 0 { 5 } else { 9 }) {
+            0..4 => Type::Scalar(self.pick(&KEYS)),
+            4 => Type::Tuple(vec![
+                self.key(service, depth),
+                Type::Scalar(self.pick(&KEYS)),
+            ]),
+            5 => {
+                let inner = self.key(service, 0);
+                self.around(service, Kind::Newtype, inner)
+            }
+            6 => Type::Declared(self.declaration(service, Kind::Struct, 0)),
+            _ => Type::Declared(self.declaration(service, Kind::Enum, 0)),
         }
     }
 
@@ -145,8 +207,30 @@ impl Random {
 /// Levels of declarations below an argument or a result.
 const DEPTH: usize = 2;
 
+/// Levels of containers around a value.
+const NESTING: usize = 3;
+
+pub(crate) const RANGES: [&str; 4] = ["Range", "RangeInclusive", "RangeFrom", "Bound"];
+
+const FOREIGN: [&str; 4] = ["Note", "Option<Note>", "Vec<Note>", "(Note, u128)"];
+
+const KEYS: [&str; 12] = [
+    "String",
+    "Arc<str>",
+    "u8",
+    "u32",
+    "i32",
+    "u128",
+    "NonZero<u32>",
+    "bool",
+    "Vec<u8>",
+    "[u8; 2]",
+    "Uuid",
+    "Option<u32>",
+];
+
 /// Frequent types repeat, so that neighbours often have the same type.
-const SCALARS: [&str; 26] = [
+const SCALARS: [&str; 33] = [
     "u32",
     "u32",
     "u32",
@@ -173,4 +257,11 @@ const SCALARS: [&str; 26] = [
     "Duration",
     "SystemTime",
     "Json<String>",
+    "u128",
+    "i128",
+    "NonZero<u32>",
+    "NonZero<i64>",
+    "Arc<str>",
+    "Cow<'static, str>",
+    "Box<[u8]>",
 ];
