@@ -109,7 +109,7 @@ fn effect(setting: &Meta, place: Place<'_>) -> Option<&'static str> {
             "this field is sent; to skip it, write `#[not_sent]`; to send it, write"
         }
         ("skip" | "skip_serializing" | "skip_deserializing", Place::Variant) => {
-            "this variant is sent; to keep its data back, replace this with `#[not_sent]` on its fields; to send it, write"
+            "this variant is sent; to keep its data back, move this to its fields, together with `#[not_sent]`; to send it, write"
         }
         ("default", Place::Type) => DEFAULT,
         ("default", _) if has_value => DEFAULT,

@@ -20,11 +20,11 @@ mod program;
 #[cfg(feature = "node")]
 mod quoted;
 mod schemas;
+mod serde_types;
 #[path = "../foreign/server_checks.rs"]
 mod server_checks;
 #[path = "../foreign/service.rs"]
 mod service;
-mod serde_types;
 mod stock;
 mod tunnel;
 mod tutorial;

@@ -41,28 +41,9 @@ impl<E: CallError> ErrorOfCall for E {}
     label = "not a `Result`"
 )]
 pub trait Fallible {
-    /// `T` of `Result<T, E>`.
-    type Value;
-    /// `E` of `Result<T, E>`.
-    type Error;
-
-    /// Returns its argument.
-    fn from_result(result: Result<Self::Value, Self::Error>) -> Self;
-
-    /// Returns its argument.
-    fn into_result(self) -> Result<Self::Value, Self::Error>;
+    /// Generated code names this constant once for each such method.
+    const CHECK: () = ();
 }
 
 #[diagnostic::do_not_recommend]
-impl<T, E> Fallible for Result<T, E> {
-    type Value = T;
-    type Error = E;
-
-    fn from_result(result: Self) -> Self {
-        result
-    }
-
-    fn into_result(self) -> Self {
-        self
-    }
-}
+impl<T, E> Fallible for Result<T, E> {}

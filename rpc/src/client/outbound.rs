@@ -8,6 +8,7 @@ use crate::{
     call::{Codec, Coding, encode},
     message::{Arguments, Lent, MESSAGE},
     method::MethodDescriptor,
+    proto::Value,
     status::Result,
 };
 
@@ -40,8 +41,8 @@ impl<F: Fn(&mut Arguments<'_>) + Send> Outbound for Lent<F> {
 }
 
 macro_rules! slices {
-    ($($type:ty),*) => {$(
-        impl Outbound for &$type {
+    ($($type:ty $(where $item:ident)?),*) => {$(
+        impl$(<$item: Value + Sync>)? Outbound for &$type {
             fn encode(&self, method: &MethodDescriptor, codec: Codec, limit_bytes: usize) -> Result<Bytes> {
                 encode::<$type, MESSAGE>(self, codec, limit_bytes, method.path)
             }
@@ -49,4 +50,4 @@ macro_rules! slices {
     )*};
 }
 
-slices!(str, [u8], Path);
+slices!(str, Path, [T] where T);

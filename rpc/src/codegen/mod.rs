@@ -1,5 +1,6 @@
 //! Items that generated code uses. They are not part of the public interface and change together with the macros, in the same release.
 
+mod alias;
 mod beside;
 mod describe;
 mod detail;
@@ -24,13 +25,14 @@ pub use prost;
 pub use serde;
 
 pub use self::{
+    alias::{Borrowed, Returned},
     beside::{unwrap_items, wrap_items},
     describe::{Part, Transferable, method, methods, oneway, service, with_errors},
     detail::{
         Detailed, ErrorMessage, detail, other_status, sent_variant, with_detail, with_variant,
     },
     lendable::Lendable,
-    pick::{MaybeDetailed, Otherwise, Pick, same},
+    pick::{MaybeDetailed, Otherwise, Pick},
 };
 pub use crate::{
     call::{Codec, Context, ErrorOfCall, Fallible, Request, Response, Streaming},

@@ -4,7 +4,7 @@
 
 #![allow(missing_docs, reason = "only generated code uses these items")]
 
-use std::{any::Any, marker::PhantomData};
+use std::marker::PhantomData;
 
 use super::detail::Detailed;
 use crate::{
@@ -24,6 +24,7 @@ pub trait Otherwise {
     const IS_VALUE: bool = false;
     const IS_PROST: bool = false;
     const IS_CONTEXT: bool = false;
+    const IS_RESULT: bool = false;
     const IS_STATUS: bool = false;
     /// The error enum of a return type.
     const ERROR: PhantomData<()> = PhantomData;
@@ -63,6 +64,10 @@ impl<T: Into<Status>> Pick<T> {
     }
 }
 
+impl<T, E> Pick<Result<T, E>> {
+    pub const IS_RESULT: bool = true;
+}
+
 impl Pick<Context> {
     pub const IS_CONTEXT: bool = true;
 }
@@ -94,12 +99,4 @@ impl<E: Detailed> MaybeDetailed for E {
 
 fn receive<E: Detailed>(status: Status) -> E {
     E::from_status(status.for_caller::<E>())
-}
-
-/// Converts between [`Context`] and a type for which `IS_CONTEXT` holds.
-#[inline]
-pub fn same<T: 'static, U: 'static>(context: &T) -> &U {
-    (context as &dyn Any)
-        .downcast_ref()
-        .expect("the type is another name of `Context`")
 }

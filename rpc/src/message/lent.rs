@@ -12,6 +12,7 @@ use super::{
 use crate::{
     codec::Codec,
     proto::{
+        Value,
         field::{Plain, put_nested},
         record::Sink,
         via::{Put, Sent},
@@ -102,17 +103,17 @@ impl Encode<MESSAGE> for str {
     }
 }
 
-impl Encode<MESSAGE> for [u8] {
+impl<T: Value> Encode<MESSAGE> for [T] {
     fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()> {
-        if codec == Codec::Protobuf {
+        if codec == Codec::Protobuf || !T::IS_BYTE {
             return encode_single::<Plain, _>(self, out);
         }
-        out.extend_from_slice(self);
+        out.extend_from_slice(T::bytes_of(self));
         Ok(())
     }
 
     fn content_bytes(&self) -> Option<usize> {
-        Some(self.len())
+        T::IS_BYTE.then_some(self.len())
     }
 }
 

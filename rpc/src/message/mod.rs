@@ -77,14 +77,14 @@
 //! | an `Option` or a map inside of another type | `message OptionOfT { optional T value = 1; }`, `message MapOfKAndV { map<K, V> entries = 1; }` |
 //! | a tuple of up to 16 values; a struct or a variant with several unnamed values | a message with the fields `field0`, `field1` and so on |
 //! | `Result<T, E>`, `Bound<T>` | a message with a `oneof`, like other enums with data |
-//! | `Range<T>` and the other ranges | a message with the fields `start` and `end` |
+//! | `Range<T>` and the other ranges | a message with the fields `start` and `end`; `RangeInclusive<T>` needs `T: Clone` |
 //! | `PhantomData<T>` | a message without fields |
 //! | a `#[message]` type | the message or enum; for a struct around one value, such as `struct Id(u64)`, the value |
 //! | `#[convert(serde)]` before any serde type | `message CborValue { bytes cbor = 1; }`; a missing value is `None` or empty if the type allows that, and otherwise an error |
 //! | `#[convert(..)]` before any other type | the type to which [the attribute](macro@crate::message) converts it |
 //! | `Json<T>` (feature `json`), [`Postcard<T>`](crate::Postcard) around any serde type | `string`, `bytes` |
 //! | `#[prost]` before a type that prost 0.14 generated | the message; in postcard, its protobuf encoding |
-//! | `Box<T>`, `Arc<T>`, `Cow<'static, T>` | `T`, where `str`, `[T]` and `Path` stand for their owned types; shared values arrive as copies |
+//! | `Box<T>`, `Arc<T>`, `Cow<'static, T>` | `T`, where `str`, `[T]` and `Path` stand for their owned types; a list, a map or an `Option` behind a pointer is inside of another type; shared values arrive as copies |
 //! | `Wrapping<T>`, `Saturating<T>`, `Reverse<T>` | `T` |
 //!
 //! An enum without data is declared in the package, and the names of its values begin with the name of the enum, such as `STATE_RUNNING`.

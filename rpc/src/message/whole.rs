@@ -12,7 +12,7 @@ use crate::{
     codec::Codec,
     proto::{
         Schema,
-        picked::{NEVER, PLAIN, SERDE, Sendable},
+        picked::{NEVER, PLAIN, PROST, SERDE, Sendable},
     },
     status::Result,
 };
@@ -126,4 +126,4 @@ macro_rules! fields {
     )*};
 }
 
-fields!(PLAIN, SERDE, NEVER);
+fields!(PLAIN, PROST, SERDE, NEVER);

@@ -42,14 +42,21 @@ impl<'a> Input<'a> {
         Ok(Some(self.key))
     }
 
-    /// Reads the next key if it equals the last one, and returns whether it did.
-    pub(super) fn repeats_key(&mut self) -> bool {
-        let mut rest = self.rest;
-        let repeats = !rest.is_empty() && decode_key(&mut rest).is_ok_and(|key| key == self.key);
-        if repeats {
-            self.rest = rest;
+    /// Reads the value after the last key with `read`, and all values that follow it with the same key.
+    pub(super) fn each_of_run(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        // A value that is a message leaves its own last key behind.
+        let key = self.key;
+        loop {
+            read(self)?;
+            let mut rest = self.rest;
+            if rest.is_empty() || decode_key(&mut rest)? != key {
+                return Ok(());
+            }
+            (self.rest, self.key) = (rest, key);
         }
-        repeats
     }
 
     /// Reads other bytes with the budget of this message.

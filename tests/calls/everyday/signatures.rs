@@ -55,7 +55,9 @@ macro_rules! search {
     };
 }
 
-search!(Borrowed, &str, &[u8], &Path, &Query, &[Query]);
+type Key = [u8];
+
+search!(Borrowed, &str, &Key, &Path, &Query, &[Query]);
 search!(Owned, String, Vec<u8>, PathBuf, Query, Vec<Query>);
 
 #[tokio::test]

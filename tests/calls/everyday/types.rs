@@ -291,3 +291,19 @@ fn a_boxed_scalar_is_declared_as_the_scalar() {
     );
     decode::<Box<u32>>(Codec::Protobuf, encode(&u64::MAX, Codec::Protobuf)).unwrap_err();
 }
+
+#[test]
+fn a_boxed_slice_of_messages_ends_before_the_next_field() {
+    #[message]
+    #[derive(Debug, PartialEq)]
+    struct Team {
+        members: Box<[(u8, String)]>,
+        banned: Vec<(u8, String)>,
+    }
+
+    let team = Team {
+        members: vec![(1, "a".into()); 20_000].into(),
+        banned: vec![(2, "b".into())],
+    };
+    assert!(decode::<Team>(Codec::Protobuf, encode(&team, Codec::Protobuf)).unwrap() == team);
+}

@@ -56,8 +56,9 @@ fn function(service: &Service, method: &Method, position: usize) -> TokenStream 
     };
     let body = if let Response::Alias(ty) = &method.response {
         let result = awaited();
-        let converted = common::converted(ty, "from_result", &result);
-        quote_spanned!(here=> async move { #converted })
+        let convert = common::of_alias(ty, "from_result");
+        let check = quote!(const _: () = <#ty as __rpc::Fallible>::CHECK;);
+        quote_spanned!(here=> #check async move { #convert(#result) })
     } else if method.context.is_some() {
         let result = awaited();
         quote_spanned!(here=> async move { #result })
@@ -81,7 +82,7 @@ fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
     }
     let carrier = match &method.context {
         Some(cx) => {
-            let cx = common::context(method, &quote!(__rpc::Context), quote!(#cx));
+            let cx = common::context(method, &quote!(as_context), quote!(#cx));
             common::carrier(method, &quote_spanned!(here=> self.0.with(#cx)))
         }
         None if common::checked_error(method).is_some() => {

@@ -36,11 +36,15 @@ pub(super) fn allow(service: &Service) -> TokenStream {
 }
 
 /// Converts between the context and the type that the method names for it, if that type may be another one.
-pub(super) fn context(method: &Method, to: &TokenStream, value: TokenStream) -> TokenStream {
+pub(super) fn context(
+    method: &Method,
+    conversion: &TokenStream,
+    value: TokenStream,
+) -> TokenStream {
     if method.as_data.is_none() && method.if_not_context.is_none() {
         return value;
     }
-    quote!(__rpc::same::<_, #to>(#value))
+    quote!(__rpc::Borrowed::#conversion(#value))
 }
 
 /// Generates an expression for each reading of a method, and the choice between them.
@@ -60,16 +64,13 @@ pub(super) fn readings(
     quote!(if #is_context { #own } else { #data })
 }
 
-/// Generates the path of an item of `Fallible` for a return type with another name than `Result`. The compiler reports a wrong type once.
+/// Generates the path of an item of `Returned`, for a return type with another name than `Result`.
 pub(super) fn of_alias(ty: &Type, item: &str) -> TokenStream {
-    let (ty, item) = (at(ty.span(), ty), format_ident!("{item}", span = ty.span()));
-    quote_spanned!(item.span()=> <#ty as __rpc::Fallible>::#item)
-}
-
-/// Generates a call of a function of `Fallible`. The call has the span of the type, where the compiler has reported a wrong type already.
-pub(super) fn converted(ty: &Type, function: &str, value: &TokenStream) -> TokenStream {
-    let function = of_alias(ty, function);
-    quote_spanned!(ty.span()=> #function(#value))
+    let (is_result, item) = (way::is(ty, "RESULT"), format_ident!("{item}"));
+    at(
+        ty.span(),
+        quote!(<#ty as __rpc::Returned<{ #is_result }>>::#item),
+    )
 }
 
 /// Generates the index of a method among the compiled methods. The index is a sum if an earlier method has a `#[cfg]`.

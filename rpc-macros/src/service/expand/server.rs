@@ -157,12 +157,15 @@ fn serve(service: &Service, method: &Method) -> TokenStream {
     };
     if method.context.is_some() {
         before.extend(quote!(let cx = &call.context();));
-        arguments.insert(0, common::context(method, &quote!(_), quote!(cx)));
+        arguments.insert(
+            0,
+            common::context(method, &quote!(from_context), quote!(cx)),
+        );
     }
     let mut answer = quote!(target.#function(#(#arguments),*));
     if let Response::Alias(ty) = &method.response {
-        let converted = common::converted(ty, "into_result", &quote!(#answer.await));
-        answer = quote!(async move { #converted });
+        let convert = common::of_alias(ty, "into_result");
+        answer = quote!(async move { #convert(#answer.await) });
     } else if method.is_lent() {
         // The future owns the values that the handler borrows.
         answer = quote!(async move { #answer.await });

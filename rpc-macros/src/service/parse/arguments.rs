@@ -103,7 +103,7 @@ pub(super) fn arguments(
     out
 }
 
-/// Returns `T` of a first argument `&T`, if `T` can be another name of `Context`.
+/// Returns the owned type of a first argument `&T`, if `T` can be another name of `Context`.
 pub(super) fn possible_alias(signature: &Signature) -> Option<Type> {
     let FnArg::Typed(first) = signature.inputs.iter().nth(1)? else {
         return None;
@@ -111,7 +111,7 @@ pub(super) fn possible_alias(signature: &Signature) -> Option<Type> {
     let is_possible = first.attrs.is_empty() && types::may_be_context(&first.ty);
     types::borrowed(&first.ty)
         .filter(|_| is_possible)
-        .map(|it| it.0)
+        .map(|it| it.1)
 }
 
 /// Returns whether the attribute belongs to the field of the request instead of the argument.

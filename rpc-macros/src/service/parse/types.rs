@@ -2,8 +2,7 @@
 //! path counts.
 
 use syn::{
-    PathSegment, Type, TypeImplTrait, TypePath, TypeReference, TypeSlice, parse_quote,
-    parse_quote_spanned,
+    PathSegment, Type, TypeImplTrait, TypePath, TypeReference, TypeSlice, parse_quote_spanned,
     spanned::Spanned as _,
     visit::{self, Visit},
 };
@@ -34,10 +33,10 @@ pub(super) fn borrowed(ty: &Type) -> Option<(Type, Type)> {
     let span = elem.span();
     let owned = match peel(elem) {
         Type::Slice(TypeSlice { elem, .. }) => parse_quote_spanned!(span=> ::std::vec::Vec<#elem>),
-        _ if named(elem, "str").is_some() => parse_quote!(::std::string::String),
-        // A message can have this name too.
-        _ if named(elem, "Path").is_some() => {
-            parse_quote!(<#elem as ::std::borrow::ToOwned>::Owned)
+        // The name may stand for a type without a size.
+        _ if last(elem).is_some_and(|it| it.arguments.is_none()) => {
+            let by = crate::span::at(span, quote::quote!(::blixard_rpc::codegen::Borrowed));
+            parse_quote_spanned!(span=> <#elem as #by>::Owned)
         }
         _ => (**elem).clone(),
     };

@@ -183,12 +183,8 @@ fn extended<O: Value>(
     wire: WireType,
     input: &mut Input<'_>,
 ) -> Result<O, DecodeError> {
-    loop {
-        O::merge_as_field(&mut owned, wire, input)?;
-        if !input.repeats_key() {
-            return Ok(owned);
-        }
-    }
+    input.each_of_run(|input| O::merge_as_field(&mut owned, wire, input))?;
+    Ok(owned)
 }
 
 /// Copies a list that continues after other fields. Values cannot be moved out of an `Arc<[T]>`, so they are encoded and decoded.
