@@ -107,7 +107,7 @@
 //! | `mdns` | announces and finds servers on the local network |
 //! | `chrono`, `jiff` | times of these crates in messages |
 //! | `config` | configuration of a [`runner`] from a TOML file and environment variables |
-//! | `json` | `Json<T>`, which sends any serde type, and service configs in JSON |
+//! | `json` | `Json<T>`, which sends a serde type as text, and service configs in JSON |
 //! | `opentelemetry`, `opentelemetry-0-32`, `opentelemetry-0-33` | [distributed traces](middleware::Trace#opentelemetry), for the versions 0.31, 0.32 and 0.33 |
 //! | `testing`, `transcode` | the modules with these names |
 //! | `testing-browser` | the part of `testing` that needs no threads |
@@ -173,6 +173,11 @@ pub mod transcode;
 pub mod transport;
 #[cfg_attr(doc, doc(hidden))]
 pub mod wire;
+/// The traits of generated code that errors of the compiler name.
+#[cfg_attr(doc, doc(hidden))]
+pub mod checks {
+    pub use crate::codegen::{Lendable, Sendable, Transferable};
+}
 
 #[cfg_attr(
     not(all(feature = "iroh", feature = "grpc")),

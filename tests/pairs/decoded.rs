@@ -91,11 +91,15 @@ impl Decoded {
             (Self::Scalar(Meaning::Text(text)), Meaning::Number(digits)) => {
                 text == digits.as_bytes()
             }
-            // `Json<String>` is quoted.
+            // `Json<String>` is quoted, and an array of zeros is not sent.
             (Self::Scalar(Meaning::Text(text)), Meaning::Text(sent)) => {
-                text == sent || serde_json::from_slice(text).is_ok_and(|it: String| it.as_bytes() == sent)
-// An array of zeros is not sent.
-|| text.is_empty() && sent.iter().all(|it| *it == 0)
+                text == sent
+                    || serde_json::from_slice(text).is_ok_and(|it: String| it.as_bytes() == sent)
+                    || text.is_empty() && sent.iter().all(|it| *it == 0)
+            }
+            // The message around an empty container is omitted like other empty values.
+            (Self::Scalar(Meaning::None), Meaning::List(sent) | Meaning::Map(sent)) => {
+                sent.is_empty()
             }
             (Self::Scalar(value), _) => value == sample,
             (Self::Constant(constant), Meaning::Variant(identity, ..)) => {

@@ -75,7 +75,7 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
     if other_statuses.is_none() {
         errors.at(
             &input.ident,
-            "calls also fail for reasons that have no variant, such as a broken connection: add a variant for them, `#[rpc(status)] Other(Status)`",
+            "calls also fail for reasons that have no variant, such as a broken connection: add a variant for them, `#[rpc(status)] Other(Status)`, or write `#[rpc(status)]` before a variant with an `anyhow::Error`",
         );
     }
     let name = format!("{}Detail", input.ident.unraw());

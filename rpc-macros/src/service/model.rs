@@ -22,7 +22,7 @@ pub(crate) struct Service {
     pub(crate) file_descriptor_set: Option<TokenStream>,
     /// Whether the client leaves `Deref` to the program.
     pub(crate) without_deref: bool,
-    /// Whether types that are no values are sent with serde.
+    /// Whether types that are not values are sent with serde.
     pub(crate) serde: bool,
     pub(crate) methods: Vec<Method>,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use blixard_rpc::proto::outline::Counterpart;
 use prost_types::{DescriptorProto, FieldDescriptorProto, descriptor_proto::ReservedRange};
 
-use super::{breaks::Whom, field, index::is_map_entry, sides::Sides};
+use super::{breaks::Whom, field, index::is_map_entry, sides::Sides, standard};
 
 /// Compares messages with the same name. If a field or method changed from one message to another, `field` compares these messages.
 pub(super) fn messages(sides: &mut Sides<'_>) {
@@ -47,6 +47,7 @@ pub(super) fn pair(
     if !sides.begin(old_name, new_name) {
         return;
     }
+    standard::compare(sides, old_name, old, new);
     for was in &old.field {
         field_of(sides, old_name, was, new);
     }

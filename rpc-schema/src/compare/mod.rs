@@ -7,6 +7,7 @@ mod index;
 mod message;
 mod service;
 mod sides;
+mod standard;
 #[cfg(test)]
 mod tests;
 

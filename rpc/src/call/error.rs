@@ -8,7 +8,7 @@ use crate::status::Status;
 /// implement it by hand.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of a call",
-    label = "does not become a `Status` and come back",
+    label = "does not convert to and from `Status`",
     note = "an enum of your own needs `#[derive(RpcError)]`; `Status`, `anyhow::Error` and `io::Error` work as they are",
     note = "an error that can be sent, such as a `String` or a `#[message]`, can be a part of the response: write `blixard_rpc::Result<Result<T, {Self}>>`, or `blixard_rpc::Result<Streaming<Result<T, {Self}>>>` for a stream"
 )]
@@ -17,7 +17,7 @@ pub trait CallError: From<Status> + Into<Status> + Send + 'static {}
 /// Same as [`CallError`]. Without supertraits, the compiler reports this trait instead of each conversion.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of a call",
-    label = "does not become a `Status` and come back",
+    label = "does not convert to and from `Status`",
     note = "an enum of your own needs `#[derive(RpcError)]`; `Status`, `anyhow::Error` and `io::Error` work as they are",
     note = "an error that can be sent, such as a `String` or a `#[message]`, can be a part of the response: write `blixard_rpc::Result<Result<T, {Self}>>`, or `blixard_rpc::Result<Streaming<Result<T, {Self}>>>` for a stream"
 )]

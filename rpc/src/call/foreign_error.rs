@@ -70,6 +70,12 @@ impl From<Box<dyn Error + Send + Sync>> for Status {
 /// Converts like a boxed error: the outermost context is the message, and its causes are not sent.
 impl From<anyhow::Error> for Status {
     fn from(error: anyhow::Error) -> Self {
+        // A context is not among the causes.
+        if let Some(context) = error.downcast_ref::<Self>()
+            && !error.chain().any(|it| it.is::<Self>())
+        {
+            return context.clone().with_source(error);
+        }
         // The other conversions to a box hide the type of the outermost error.
         error
             .reallocate_into_boxed_dyn_error_without_backtrace()

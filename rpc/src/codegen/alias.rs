@@ -9,7 +9,7 @@ use std::{
 
 use crate::{call::Context, status::Status};
 
-/// The return type of a method. A type that is no result has this trait too, so that only its check with `Fallible` reports it.
+/// The return type of a method. A type that is not a result has this trait too, so that only its check with `Fallible` reports it.
 pub trait Returned<const IS_RESULT: bool>: Sized {
     type Value;
     type Error;

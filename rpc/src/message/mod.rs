@@ -80,11 +80,11 @@
 //! | `Range<T>` and the other ranges | a message with the fields `start` and `end`; `RangeInclusive<T>` needs `T: Clone` |
 //! | `PhantomData<T>` | a message without fields |
 //! | a `#[message]` type | the message or enum; for a struct around one value, such as `struct Id(u64)`, the value |
-//! | `#[convert(serde)]` before any serde type | `message CborValue { bytes cbor = 1; }`; a missing value is `None` or empty if the type allows that, and otherwise an error |
+//! | `#[convert(serde)]` before any serde type | `message CborValue { bytes cbor = 1; }`; a missing value is `None`, an empty list or an empty map if the type allows that, and otherwise an error |
 //! | `#[convert(..)]` before any other type | the type to which [the attribute](macro@crate::message) converts it |
 //! | `Json<T>` (feature `json`), [`Postcard<T>`](crate::Postcard) around any serde type | `string`, `bytes` |
 //! | `#[prost]` before a type that prost 0.14 generated | the message; in postcard, its protobuf encoding |
-//! | `Box<T>`, `Arc<T>`, `Cow<'static, T>` | `T`, where `str`, `[T]` and `Path` stand for their owned types; a list, a map or an `Option` behind a pointer is inside of another type; shared values arrive as copies |
+//! | `Box<T>`, `Arc<T>`, `Cow<'static, T>` | `T`, where `str`, `[T]` and `Path` stand for their owned types; a list, a map or an `Option` behind a pointer becomes a message such as `ListOfT`; shared values arrive as copies |
 //! | `Wrapping<T>`, `Saturating<T>`, `Reverse<T>` | `T` |
 //!
 //! An enum without data is declared in the package, and the names of its values begin with the name of the enum, such as `STATE_RUNNING`.
@@ -119,7 +119,8 @@
 //!   is limited to [`MAX_UNFOLDED_BYTES`](proto::MAX_UNFOLDED_BYTES) for the whole process.
 //!
 //! A message that exceeds a limit results in `RESOURCE_EXHAUSTED`. For types that prost generated, only the depth and the length of the
-//! message are limited.
+//! message are limited. In a serde type, the memory of the parts with `flatten`, `tag` or `untagged` is
+//! [counted only in part](crate::guide::messages#types-of-other-crates).
 //!
 //! # Compatibility
 //! In protobuf, different versions are compatible under protobuf's usual rules: do not change or reuse a tag, and add fields freely. After

@@ -113,7 +113,7 @@ macro_rules! fields {
             }
         }
 
-                impl<T: Sendable<$way> + Send + 'static> Whole<$way> for T {
+        impl<T: Sendable<$way> + Send + 'static> Whole<$way> for T {
             #[inline]
             fn decode(_: Codec, bytes: Bytes) -> Result<Self> {
                 decode_single::<T::Via, T>(&bytes)

@@ -107,7 +107,7 @@ impl<T, C: Convert<T>> ConvertedField<C, Vec<()>> for Vec<T> {
     type Via = Many<C>;
 }
 
-/// Sends one converted value. A list that results is no repeated field, because its parts cannot be converted.
+/// Sends one converted value. A list that results is not a repeated field, because its parts cannot be converted.
 #[derive(Debug)]
 pub struct One<C, const OMITS_DEFAULT: bool = false>(PhantomData<C>);
 

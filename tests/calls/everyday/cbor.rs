@@ -317,6 +317,9 @@ fn types_that_were_written_for_json_keep_their_values() {
         let sent = Any(vec![value]);
         assert_eq!(send(&sent).unwrap().0, sent.0);
     }
+    let mixed = Any(vec![flag(), Guess::Blob("text".into())]);
+    assert_eq!(send(&mixed).unwrap().0, mixed.0);
+    assert_eq!(read::<Value>("a12041ff").unwrap(), json!({"-1": [255]}));
     // Each way of reading changes one of the two.
     send(&Any(vec![cleared(), flag()])).unwrap_err();
 }

@@ -154,6 +154,7 @@ fn a_status_passes_through_other_errors() {
     for passed in [
         Status::from(anyhow::Error::from(status())),
         io::Error::from(status()).into(),
+        anyhow!("cause").context(status()).into(),
     ] {
         assert_eq!(passed.to_string(), "ABORTED: again");
     }

@@ -5,7 +5,8 @@ use std::{
     ops::{Range, RangeFrom, RangeInclusive, RangeTo},
 };
 
-use blixard_rpc::{Code, Memory, Result, iroh_service, message};
+use blixard_rpc::{Code, Memory, Result, iroh_service, message, method::file_descriptor_set};
+use blixard_rpc_schema::{Whom, compare};
 
 #[message]
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -51,9 +52,24 @@ macro_rules! edits {
 edits! {
     inclusive: Range<u8> => RangeInclusive<u8>,
     other_end: RangeFrom<u8> => RangeTo<u8>,
+    digits: String => u128,
     longer: (u8, u8) => (u8, u8, u8),
     keys: BTreeMap<Before, u8> => BTreeMap<After, u8>,
     cbor: serde_json::Value => Option<Blob>,
 }
 
 impl New for () {}
+
+#[test]
+fn the_check_of_proto_files_agrees() {
+    let [old, new] = [OldService::descriptor(), NewService::descriptor()]
+        .map(|it| file_descriptor_set(&[it]).unwrap());
+    let mut breaks = compare(&old, &new);
+    breaks.retain(|it| it.whom == Whom::Running);
+    for response in ["Inclusive", "OtherEnd", "Longer", "Keys", "Cbor"] {
+        assert!(
+            breaks.iter().any(|it| it.place.contains(response)),
+            "{response} in {breaks:#?}"
+        );
+    }
+}

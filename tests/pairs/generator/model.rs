@@ -69,6 +69,16 @@ impl Service {
         inner.map_or(of, |it| self.resolve(it))
     }
 
+    /// Returns whether a field of this type is `optional`, `repeated` or a `map`.
+    pub(crate) fn has_label(&self, of: &Type) -> bool {
+        match self.resolve(of) {
+            Type::Map(..) | Type::Within("Option" | "Vec" | "Slice", _) => true,
+            other => self
+                .declared(other, Kind::Newtype)
+                .is_some_and(|it| it.types().any(|it| self.has_label(it))),
+        }
+    }
+
     /// Returns the declaration of a type, if it has this kind.
     pub(crate) fn declared(&self, of: &Type, kind: Kind) -> Option<&Declaration> {
         match of {

@@ -58,10 +58,16 @@ impl Edit {
             // The content of a serde type is not compared.
             (_, Type::Serde(_)) => return None,
             (Self::Contain, before) => Type::within(random.pick(&["Option", "Vec"]), before),
-            (Self::Point, before) => match random.pick(&["Box", "Arc", ""]) {
-                "" => random.around(new, Kind::Newtype, before),
-                pointer => Type::within(pointer, before),
-            },
+            (Self::Point, before) => {
+                let pointer = random.pick(&["Box", "Arc", ""]);
+                // As in the releases, a container is a message of its own behind a pointer, and in a newtype that names it by an alias.
+                new.is_retyped |= new.has_label(&before)
+                    && (!pointer.is_empty() || new.declared(&before, Kind::Alias).is_some());
+                match pointer {
+                    "" => random.around(new, Kind::Newtype, before),
+                    pointer => Type::within(pointer, before),
+                }
+            }
             (Self::Alias, before) => random.around(new, Kind::Alias, before),
             (Self::Unwrap, Type::Within("Option" | "Vec" | "Slice" | "Box" | "Arc", inner)) => {
                 *inner

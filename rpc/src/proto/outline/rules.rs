@@ -244,7 +244,8 @@ impl ValueKind {
     }
 
     fn misread(self, reader: Self, chosen: Chosen) -> Option<Change> {
-        let content = |it: Self| [Nature::Json, Nature::Postcard].map(|of| it.nature == of);
+        let content =
+            |it: Self| [Nature::Json, Nature::Postcard, Nature::Digits].map(|of| it.nature == of);
         match self.change(reader) {
             Some(Change::EnumAsNumber | Change::EnumRange) if chosen == Chosen::Neither => {
                 Some(Change::Meaning)
@@ -266,10 +267,7 @@ impl ValueKind {
             // The text of an identifier is not its bytes.
             Some(Change::Utf8)
                 if chosen != Chosen::Both
-                    && matches!(
-                        self.nature,
-                        Nature::Uuid | Nature::Required | Nature::Digits
-                    ) =>
+                    && matches!(self.nature, Nature::Uuid | Nature::Required) =>
             {
                 Some(Change::Meaning)
             }

@@ -194,14 +194,15 @@ converted!(PathBuf, String, |_| ValueType::scalar(Type::String, "String").with(N
 pub(super) const NOT_UTF8: &str = "a path is not UTF-8";
 
 macro_rules! non_zero {
-    ($($number:ty)*) => {$(
-        converted!(NonZero<$number>, $number, |schema| <$number>::value_type(schema).with(Nature::Required),
+    ($nature:ident: $($number:ty)*) => {$(
+        converted!(NonZero<$number>, $number, |schema| <$number>::value_type(schema).with(Nature::$nature),
             to(number) Ok::<_, &str>(number.get()),
             from(number) Self::new(number).ok_or("the number is zero or missing, which its type does not allow"));
     )*};
 }
 
-non_zero!(i8 i16 i32 i64 i128 isize u8 u16 u32 u64 u128 usize);
+non_zero!(Required: i8 i16 i32 i64 isize u8 u16 u32 u64 usize);
+non_zero!(Digits: i128 u128);
 
 #[cfg(feature = "iroh")]
 converted!(iroh::EndpointAddr, String, |_| ValueType::scalar(Type::String, "EndpointAddr").with(Nature::Required),

@@ -197,7 +197,7 @@ impl<T: Value, const N: usize> Value for [T; N] {
     }
 }
 
-/// Sends the collections that are no slices.
+/// Sends the collections that are not slices.
 struct Elements;
 
 /// `$extend` reads one occurrence of the field in protobuf, and `$read` all values with serde.

@@ -11,7 +11,7 @@ use super::{
         wrapper::FormatVisitor,
     },
     head::{ARRAY, Extras, MAP, NULL},
-    read::Reader,
+    read::{LikeJson, Reader},
     write::{Error, Writer},
 };
 use crate::proto::{
@@ -80,7 +80,7 @@ pub(crate) fn to_cbor<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error
 
 /// Decodes a value within the budget that the caller has lent.
 fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut reader = Reader::new(bytes, false);
+    let mut reader = Reader::new(bytes, LikeJson::default());
     let mut value = read(&mut reader);
     if reader.is_in_doubt {
         value = confirmed(value, reader.extras, bytes);
@@ -122,26 +122,40 @@ fn confirmed<T: Serialize + DeserializeOwned>(
     if of_exact.is_some_and(|it| it.0 == extras) {
         return exact;
     }
-    let mut reader = Reader::new(bytes, true);
-    let Ok(like_json) = read(&mut reader) else {
-        return exact;
-    };
-    match written(&like_json) {
-        (same, _) if same == reader.extras => Ok(like_json),
-        // The items are in parts that this version of the type ignores.
-        same if Some(same) == of_exact => exact,
-        // Another language has sent bytes for a list of numbers.
-        (other, _) if exact.is_err() && other.somes == reader.extras.somes => Ok(like_json),
-        _ => exact.and(Err(DecodeError::malformed(
-            "the type would change a `Some(None)` or a string of bytes",
-        ))),
+    let mut has_other_reading = false;
+    for (somes, byte_strings) in [(false, true), (true, false), (true, true)] {
+        let mut reader = Reader::new(
+            bytes,
+            LikeJson {
+                somes,
+                byte_strings,
+            },
+        );
+        let Ok(other) = read(&mut reader) else {
+            continue;
+        };
+        let of_other = written(&other);
+        // Other languages send bytes for a list of numbers, which is not written as bytes again.
+        if of_other.0 == reader.extras
+            || exact.is_err() && byte_strings && of_other.0.somes == reader.extras.somes
+        {
+            return Ok(other);
+        }
+        has_other_reading |= Some(of_other) != of_exact;
     }
+    if has_other_reading && exact.is_ok() {
+        return Err(DecodeError::malformed(
+            "the type would change a `Some(None)` or a string of bytes",
+        ));
+    }
+    // The items are in parts that this version of the type ignores.
+    exact
 }
 
 /// Same as [`decode`], for a type that mistakes no items.
 #[cfg(feature = "transcode")]
 pub(crate) fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    read(&mut Reader::new(bytes, false))
+    read(&mut Reader::new(bytes, LikeJson::default()))
 }
 
 fn read<T: DeserializeOwned>(reader: &mut Reader<'_>) -> Result<T, DecodeError> {

@@ -1,7 +1,7 @@
 //! [`Reader`]: decodes CBOR into the data model of serde. It recurses only through visitors, where `Metered` limits depth and memory.
 
 use serde::{
-    Deserializer,
+    Deserialize as _, Deserializer,
     de::{
         DeserializeSeed, MapAccess, SeqAccess, Visitor,
         value::{BorrowedStrDeserializer, MapAccessDeserializer, SeqDeserializer},
@@ -17,23 +17,31 @@ use crate::proto::DecodeError;
 type Result<T> = std::result::Result<T, DecodeError>;
 type Name = &'static str;
 
+/// The items that a reader presents as JSON would.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LikeJson {
+    /// [`SOME`] is skipped.
+    pub(super) somes: bool,
+    /// Bytes for an unknown type are a list of numbers.
+    pub(super) byte_strings: bool,
+}
+
 pub(super) struct Reader<'de> {
     rest: &'de [u8],
     /// Length of `rest` at the last key of a map.
     key_at: usize,
-    /// Whether [`SOME`] is skipped, and bytes of an unknown type are a list of numbers.
-    is_like_json: bool,
+    like_json: LikeJson,
     pub(super) extras: Extras,
     /// Whether a type may have mistaken one of the `extras`.
     pub(super) is_in_doubt: bool,
 }
 
 impl<'de> Reader<'de> {
-    pub(super) fn new(rest: &'de [u8], is_like_json: bool) -> Self {
+    pub(super) fn new(rest: &'de [u8], like_json: LikeJson) -> Self {
         Self {
             rest,
             key_at: 0,
-            is_like_json,
+            like_json,
             extras: Extras::default(),
             is_in_doubt: false,
         }
@@ -67,7 +75,7 @@ impl<'de> Reader<'de> {
             let first = *self.rest.first().ok_or_else(truncated)?;
             let is_some = self.rest.strip_prefix(&SOME).is_some_and(is_nullish);
             if first & MAJOR != TAG
-                || is_some && !self.is_like_json
+                || is_some && !self.like_json.somes
                 || matches!(first, BIG_UNSIGNED | BIG_NEGATIVE)
             {
                 return Ok(first);
@@ -212,10 +220,7 @@ impl<'de> Reader<'de> {
     fn parse_key<T: std::str::FromStr>(&mut self) -> Result<T> {
         let text = self.text()?;
         text.parse().map_err(|_| {
-            DecodeError::malformed(format!(
-                "the key {text:?} is no {}",
-                std::any::type_name::<T>()
-            ))
+            DecodeError::malformed(format!("the key {text:?} is not a valid number or boolean"))
         })
     }
 }
@@ -247,7 +252,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.peek()? & MAJOR == BYTES {
-            if self.is_like_json {
+            if self.like_json.byte_strings {
                 self.extras.byte_strings += 1;
                 return self.deserialize_seq(visitor);
             }
@@ -261,6 +266,25 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         let value = self.item(visitor);
         (self.extras, self.is_in_doubt) = before;
         value
+    }
+
+    #[inline]
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.peek()? {
+            first if first & MAJOR == TEXT && first != TEXT | INDEFINITE => {
+                visitor.visit_borrowed_str(self.text()?)
+            }
+            // In JSON, a key that is a number is text.
+            ..BYTES if self.key_at == self.rest.len() => {
+                visitor.visit_str(&i128::deserialize(self)?.to_string())
+            }
+            _ => self.item(visitor),
+        }
+    }
+
+    #[inline]
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_str(visitor)
     }
 
     #[inline]
@@ -346,7 +370,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     items! {
-        deserialize_f32() deserialize_f64() deserialize_char() deserialize_str() deserialize_string() deserialize_identifier()
+        deserialize_f32() deserialize_f64() deserialize_char() deserialize_identifier()
         deserialize_bytes() deserialize_byte_buf() deserialize_unit() deserialize_unit_struct(Name) deserialize_tuple_struct(Name, usize)
     }
 }
