@@ -59,9 +59,7 @@ pub(crate) struct AttributesOneTaggedRequest {
 use ::blixard_rpc::ConnectClient as _;
 #[allow(deprecated)]
 const _: () = {
-    use ::blixard_rpc::codegen as __rpc;
-    use __rpc::NoDetail as _;
-    use __rpc::FieldPick as _;
+    use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
             "demo.v1.Everything",
             "Service whose methods have all settings.",
@@ -71,23 +69,21 @@ const _: () = {
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
         __of_Attributes::AttributesService::descriptor,
         [
-            __rpc::unary::<(), ()>("/demo.v1.Everything/Renamed")
-                .with_error(__rpc::ErrorOf::<Failure>::DETAIL)
+            __rpc::of!([()] [()] in Result < (), Failure >)
+                .method("/demo.v1.Everything/Renamed", __rpc::Shape::Unary)
+                .with_error(__rpc::Pick::<Result<(), Failure>>::ERROR)
                 .with_idempotent()
                 .with_deadline(::core::time::Duration::from_micros(250000))
                 .with_priority(__rpc::Priority::High)
                 .with_max_message_bytes(65536),
-            __rpc::unary::<
-                AttributesTaggedRequest,
-                __rpc::Whole<Vec<u8>, { __rpc::Pick::<Vec<u8>>::IS_FIELD }>,
-            >("/demo.v1.Everything/Tagged")
-                .with_error(__rpc::ErrorOf::<Failure>::DETAIL)
+            __rpc::of!(
+                [AttributesTaggedRequest] [Vec < u8 >] in Result < Vec < u8 >, Failure >
+            )
+                .method("/demo.v1.Everything/Tagged", __rpc::Shape::Unary)
+                .with_error(__rpc::Pick::<Result<Vec<u8>, Failure>>::ERROR)
                 .with_deprecated(),
-            __rpc::unary::<
-                AttributesOneTaggedRequest,
-                (),
-            >("/demo.v1.Everything/OneTagged")
-                .with_response(__rpc::of!((), blixard_rpc::Result < () >)),
+            __rpc::of!([AttributesOneTaggedRequest] [()] in blixard_rpc::Result < () >)
+                .method("/demo.v1.Everything/OneTagged", __rpc::Shape::Unary),
         ],
     );
     impl __of_Attributes::AttributesService {
@@ -106,23 +102,15 @@ const _: () = {
             let target = &*target;
             match call.index() {
                 0 => {
-                    __rpc::fails_with::<Failure, _>(call)
+                    <Failure as __rpc::ErrorOfCall>::check(call)
                         .unary(|()| target.settings())
                         .await
                 }
                 1 => {
                     let cx = &call.context();
-                    __rpc::fails_with::<Failure, _>(call)
-                        .unary(|request: AttributesTaggedRequest| async move {
-                            target
-                                .tagged(cx, request.name, request.limit)
-                                .await
-                                .map(
-                                    __rpc::Whole::<
-                                        Vec<u8>,
-                                        { __rpc::Pick::<Vec<u8>>::IS_FIELD },
-                                    >,
-                                )
+                    <Failure as __rpc::ErrorOfCall>::check(call)
+                        .unary(|request: AttributesTaggedRequest| {
+                            target.tagged(cx, request.name, request.limit)
                         })
                         .await
                 }
@@ -141,7 +129,7 @@ const _: () = {
         fn settings(
             &self,
         ) -> impl __rpc::Future<Output = Result<(), Failure>> + __rpc::Send {
-            __rpc::fails_with::<Failure, _>(&self.0).unary(&__METHODS[0], ())
+            <Failure as __rpc::ErrorOfCall>::check(&self.0).unary(&__METHODS[0], ())
         }
         fn tagged(
             &self,
@@ -149,23 +137,14 @@ const _: () = {
             name: String,
             _limit: u32,
         ) -> impl __rpc::Future<Output = Result<Vec<u8>, Failure>> + __rpc::Send {
-            let request = AttributesTaggedRequest {
-                name,
-                limit: _limit,
-            };
             async move {
-                async move {
-                    __rpc::fails_with::<Failure, _>(self.0.with(cx))
-                        .unary(&__METHODS[1], request)
-                        .await
-                }
+                let request = AttributesTaggedRequest {
+                    name,
+                    limit: _limit,
+                };
+                <Failure as __rpc::ErrorOfCall>::check(self.0.with(cx))
+                    .unary(&__METHODS[1], request)
                     .await
-                    .map(|
-                        value: __rpc::Whole<
-                            Vec<u8>,
-                            { __rpc::Pick::<Vec<u8>>::IS_FIELD },
-                        >|
-                    value.0)
             }
         }
         fn one_tagged(

@@ -34,7 +34,7 @@ struct ConditionalExtraRequest {
 }
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
-    use ::blixard_rpc::codegen as __rpc;
+    use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
         "Conditional",
         "",
@@ -43,14 +43,14 @@ const _: () = {
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
         __of_Conditional::ConditionalService::descriptor,
         [
-            __rpc::unary::<(), ()>("/Conditional/First")
-                .with_response(__rpc::of!((), Result < () >)),
+            __rpc::of!([()] [()] in Result < () >)
+                .method("/Conditional/First", __rpc::Shape::Unary),
             #[cfg(feature = "extra")]
             #[cfg(unix)]
-            __rpc::unary::<ConditionalExtraRequest, u32>("/Conditional/Extra")
-                .with_response(__rpc::of!(u32, Result < u32 >)),
-            __rpc::unary::<(), ()>("/Conditional/Last")
-                .with_response(__rpc::of!((), Result < () >)),
+            __rpc::of!([ConditionalExtraRequest] [u32] in Result < u32 >)
+                .method("/Conditional/Extra", __rpc::Shape::Unary),
+            __rpc::of!([()] [()] in Result < () >)
+                .method("/Conditional/Last", __rpc::Shape::Unary),
         ],
     );
     impl __of_Conditional::ConditionalService {

@@ -9,7 +9,7 @@ pub trait Empty: ::core::marker::Send + ::core::marker::Sync + 'static {}
 }
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
-    use ::blixard_rpc::codegen as __rpc;
+    use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service("Empty", "", __METHODS);
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
         __of_Empty::EmptyService::descriptor,

@@ -28,27 +28,7 @@ const _: () = {
         fn describe(schema: &mut __rpc::Schema) -> __rpc::String {
             <__BankErrorDetail as __rpc::Message>::describe(schema)
         }
-    }
-    impl ::core::convert::From<BankError> for __rpc::Status {
-        fn from(error: BankError) -> Self {
-            let text = __rpc::text(&error);
-            let (code, detail) = match error {
-                BankError::NoAccount { id } => {
-                    (__rpc::Code::NotFound, __BankErrorDetail::NoAccount { id })
-                }
-                BankError::Broke(value) => {
-                    (__rpc::Code::FailedPrecondition, __BankErrorDetail::Broke(value))
-                }
-                BankError::Closed => (__rpc::Code::Unknown, __BankErrorDetail::Closed {}),
-                BankError::Other(status) => {
-                    return __rpc::other_status::<__BankErrorDetail>(status);
-                }
-            };
-            __rpc::with_variant(Self::new(code, text), &detail)
-        }
-    }
-    impl ::core::convert::From<__rpc::Status> for BankError {
-        fn from(status: __rpc::Status) -> Self {
+        fn from_status(status: __rpc::Status) -> Self {
             match (
                 status.code(),
                 __rpc::sent_variant::<Self, __BankErrorDetail>(&status),
@@ -64,9 +44,37 @@ const _: () = {
                 (
                     __rpc::Code::Unknown,
                     __rpc::Option::Some(__BankErrorDetail::Closed {}),
-                ) => Self::Closed,
-                _ => Self::Other(status),
+                ) => Self::Closed {},
+                _ => Self::Other(__rpc::Into::into(status)),
             }
+        }
+    }
+    impl ::core::convert::From<BankError> for __rpc::Status {
+        fn from(error: BankError) -> Self {
+            use __rpc::Otherwise as _;
+            let text = ::std::format!("{}", error);
+            let (code, detail) = match error {
+                BankError::NoAccount { id } => {
+                    (__rpc::Code::NotFound, __BankErrorDetail::NoAccount { id })
+                }
+                BankError::Broke(value) => {
+                    (__rpc::Code::FailedPrecondition, __BankErrorDetail::Broke(value))
+                }
+                BankError::Closed {} => {
+                    (__rpc::Code::Unknown, __BankErrorDetail::Closed {})
+                }
+                BankError::Other(status) => {
+                    return __rpc::other_status::<
+                        __BankErrorDetail,
+                    >(__rpc::Into::into(status));
+                }
+            };
+            __rpc::with_variant(Self::new(code, text), &detail)
+        }
+    }
+    impl ::core::convert::From<__rpc::Status> for BankError {
+        fn from(status: __rpc::Status) -> Self {
+            __rpc::Detailed::from_status(status)
         }
     }
     impl ::core::fmt::Display for BankError {
@@ -80,7 +88,7 @@ const _: () = {
                     let _ = &value;
                     ::core::write!(__f, "{value} is missing")
                 }
-                Self::Closed => ::core::write!(__f, "closed"),
+                Self::Closed {} => ::core::write!(__f, "closed"),
                 Self::Other(status) => ::core::fmt::Display::fmt(status, __f),
             }
         }
@@ -88,7 +96,10 @@ const _: () = {
     impl ::core::error::Error for BankError {
         fn source(&self) -> __rpc::Option<&(dyn ::core::error::Error + 'static)> {
             match self {
-                Self::Other(status) => ::core::error::Error::source(status),
+                Self::Other(status) => {
+                    use ::core::error::Error as _;
+                    status.source()
+                }
                 _ => __rpc::Option::None,
             }
         }
@@ -99,12 +110,12 @@ const _: () = {
     impl ::core::convert::From<Plain> for __rpc::Status {
         fn from(error: Plain) -> Self {
             let Plain::Other(status) = error;
-            status
+            __rpc::Into::into(status)
         }
     }
     impl ::core::convert::From<__rpc::Status> for Plain {
         fn from(status: __rpc::Status) -> Self {
-            Self::Other(status)
+            Self::Other(__rpc::Into::into(status))
         }
     }
 };

@@ -37,16 +37,10 @@ const _: () = {
             <u32 as __rpc::Field>::emit_field(&self.price, 3, __sink);
         }
         #[inline]
-        fn assemble<'de, __S: __rpc::record::Source<'de>>(
-            __old: __rpc::Option<Self>,
+        fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = match __old {
-                __rpc::Some(Self { id: f0, price: f1 }) => {
-                    (__rpc::Some(f0), __rpc::Some(f1))
-                }
-                _ => (__rpc::None, __rpc::None),
-            };
+            let mut __slots = (__rpc::None, __rpc::None);
             if __S::HAS_KEYS {
                 while let __rpc::Some(__tag) = __S::key(__source) {
                     match __tag {
@@ -71,7 +65,34 @@ const _: () = {
                 price: __rpc::record::filled(&mut __slots.1),
             })
         }
+        #[inline]
+        fn merge(
+            &mut self,
+            __tag: __rpc::u32,
+            __wire: __rpc::WireType,
+            __input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<(), __rpc::DecodeError> {
+            match __tag {
+                1 => {
+                    return <String as __rpc::Field>::merge_field(
+                        &mut self.id,
+                        __wire,
+                        __input,
+                    );
+                }
+                3 => {
+                    return <u32 as __rpc::Field>::merge_field(
+                        &mut self.price,
+                        __wire,
+                        __input,
+                    );
+                }
+                _ => {}
+            }
+            __input.skip(__tag, __wire)
+        }
     }
+    ::blixard_rpc::__nested!(OrderV1);
     ::blixard_rpc::__message!(OrderV1);
 };
 #[derive(::blixard_rpc::Message)]
@@ -86,7 +107,9 @@ pub struct OrderV1 {
     pub price: u32,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(OrderV1);
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(
+        OrderV1
+    );
 };
 #[allow(deprecated)]
 const _: () = {
@@ -113,11 +136,11 @@ const _: () = {
                 Self::Other(number) => *number,
             }
         }
-        fn from_number(number: i32) -> Self {
+        fn from_number(number: i32) -> __rpc::Option<Self> {
             match number {
-                0 => Self::Open,
-                2 => Self::Sent,
-                number => Self::Other(number),
+                0 => __rpc::Some(Self::Open),
+                2 => __rpc::Some(Self::Sent),
+                _ => __rpc::Some(Self::Other(number)),
             }
         }
     }
@@ -130,49 +153,30 @@ const _: () = {
                 Self::Open => __out.serialize_unit_variant("State", 0, "Open"),
                 Self::Sent => __out.serialize_unit_variant("State", 1, "Sent"),
                 Self::Other(__value) => {
-                    __out
-                        .serialize_newtype_variant(
-                            "State",
-                            2,
-                            "Other",
-                            &__rpc::serial::FieldOf::<0, Self, _>::new(__value),
-                        )
+                    <i32 as __rpc::Sendable<
+                        { __rpc::PRESENT },
+                    >>::write_variant(__value, ("State", 2, "Other"), __out)
                 }
             }
         }
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
+        fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
             __rpc::serial::variants(__input, "State")
         }
     }
-    impl __rpc::serial::HasField<0, i32> for State {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &i32,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <i32 as __rpc::Value>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<i32, __D::Error> {
-            <i32 as __rpc::Value>::deserialize(__input)
-        }
-    }
     impl __rpc::serial::Variants for State {
-        const VARIANTS: &'static [&'static str] = &["Open", "Sent", "Other"];
+        const VARIANTS: &'static [&'static __rpc::str] = &["Open", "Sent", "Other"];
         #[inline]
-        fn variant<'de, __A: __rpc::serde::de::VariantAccess<'de>>(
-            __position: usize,
+        fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
+            __position: __rpc::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Open),
                 1 => __input.unit_variant().map(|()| Self::Sent),
                 2 => {
-                    __rpc::serial::FieldOf::<0, Self, _>::variant(__input)
+                    <i32 as __rpc::Sendable<{ __rpc::PRESENT }>>::read_variant(__input)
                         .map(Self::Other)
                 }
                 _ => __rpc::serial::unknown_variant("State"),
@@ -180,6 +184,7 @@ const _: () = {
         }
     }
     ::blixard_rpc::__enumeration!(State);
+    ::blixard_rpc::__single!(State);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -195,7 +200,7 @@ pub enum State {
 }
 #[allow(deprecated)]
 const _: () = {
-    ::blixard_rpc::__serde!(State);
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(State);
 };
 #[allow(deprecated)]
 const _: () = {
@@ -252,41 +257,52 @@ const _: () = {
             }
         }
         fn take_fields(
-            old: __rpc::Option<Self>,
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            let mut slot = old;
-            while let __rpc::Option::Some((tag, wire)) = input.key()? {
-                match tag {
-                    1 => {
-                        let old = slot.take();
-                        slot = __rpc::Option::Some(
-                            input
-                                .message(
-                                    wire,
-                                    |input| __rpc::record::take::<1, _>(old, input),
-                                )
-                                .map_err(|error| error.within("Event", "moved"))?,
-                        );
-                    }
-                    2 => {
-                        <() as __rpc::Value>::take_checked(
-                                &mut __rpc::Option::None,
-                                wire,
-                                input,
-                            )
-                            .map_err(|error| error.within("Event", "lost"))?;
-                        slot = __rpc::Option::Some(Self::Lost);
-                    }
-                    _ => input.skip(tag, wire)?,
-                }
+            match __rpc::proto::take_choice(input)? {
+                __rpc::Some(value) => __rpc::Result::Ok(value),
+                __rpc::None => __rpc::Result::Err(__rpc::DecodeError::unset("Event")),
             }
-            match slot {
-                __rpc::Option::Some(value) => __rpc::Result::Ok(value),
-                __rpc::Option::None => {
-                    __rpc::Result::Err(__rpc::DecodeError::unset("Event"))
+        }
+        #[inline]
+        fn merge_fields(
+            &mut self,
+            input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<(), __rpc::DecodeError> {
+            __rpc::proto::merge_choice(self, input)
+        }
+    }
+    impl __rpc::Choice for Event {
+        fn take_variant(
+            old: __rpc::Option<&mut Self>,
+            tag: __rpc::u32,
+            wire: __rpc::WireType,
+            input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<__rpc::Option<Self>, __rpc::DecodeError> {
+            let field;
+            let taken = match tag {
+                1 => {
+                    field = "moved";
+                    __rpc::record::take_variant::<
+                        1,
+                        _,
+                    >(
+                        match old {
+                            __rpc::Some(Self::Moved { .. }) => old,
+                            _ => __rpc::None,
+                        },
+                        wire,
+                        input,
+                    )
                 }
-            }
+                2 => {
+                    field = "lost";
+                    <() as __rpc::Value>::take_as_field(wire, input)
+                        .map(|()| __rpc::Some(Self::Lost))
+                }
+                _ => return __rpc::proto::unchanged(input.skip(tag, wire)),
+            };
+            taken.map_err(|error| error.within("Event", field))
         }
     }
     impl __rpc::record::Record<1> for Event {
@@ -301,14 +317,10 @@ const _: () = {
             }
         }
         #[inline]
-        fn assemble<'de, __S: __rpc::record::Source<'de>>(
-            __old: __rpc::Option<Self>,
+        fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = match __old {
-                __rpc::Some(Self::Moved { to: f0 }) => (__rpc::Some(f0),),
-                _ => (__rpc::None,),
-            };
+            let mut __slots = (__rpc::None,);
             if __S::HAS_KEYS {
                 while let __rpc::Some(__tag) = __S::key(__source) {
                     match __tag {
@@ -325,6 +337,21 @@ const _: () = {
                 to: __rpc::record::filled(&mut __slots.0),
             })
         }
+        #[inline]
+        fn merge(
+            &mut self,
+            __tag: __rpc::u32,
+            __wire: __rpc::WireType,
+            __input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<(), __rpc::DecodeError> {
+            if let __rpc::Some(Self::Moved { to: f0 }) = __rpc::Some(self) {
+                match __tag {
+                    2 => return <u32 as __rpc::Field>::merge_field(f0, __wire, __input),
+                    _ => {}
+                }
+            }
+            __input.skip(__tag, __wire)
+        }
     }
     impl __rpc::serial::Serial for Event {
         fn write<__S: __rpc::serde::Serializer>(
@@ -338,17 +365,17 @@ const _: () = {
                 Self::Lost => __out.serialize_unit_variant("Event", 1, "Lost"),
             }
         }
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
+        fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
             __rpc::serial::variants(__input, "Event")
         }
     }
     impl __rpc::serial::Variants for Event {
-        const VARIANTS: &'static [&'static str] = &["Moved", "Lost"];
+        const VARIANTS: &'static [&'static __rpc::str] = &["Moved", "Lost"];
         #[inline]
-        fn variant<'de, __A: __rpc::serde::de::VariantAccess<'de>>(
-            __position: usize,
+        fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
+            __position: __rpc::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
@@ -358,6 +385,7 @@ const _: () = {
             }
         }
     }
+    ::blixard_rpc::__nested!(Event);
     ::blixard_rpc::__message!(Event);
 };
 #[derive(::blixard_rpc::Message)]
@@ -369,5 +397,5 @@ enum Event {
     Lost,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Event);
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(Event);
 };

@@ -51,7 +51,7 @@ pub struct GreeterGreetRequest {
 }
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
-    use ::blixard_rpc::codegen as __rpc;
+    use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
     static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
         "demo.v1.Greeter",
         "Greets people.",
@@ -60,20 +60,20 @@ const _: () = {
     static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
         __of_Greeter::GreeterService::descriptor,
         [
-            __rpc::unary::<GreeterGreetRequest, Greeting>("/demo.v1.Greeter/Greet")
-                .with_docs("Greets one person.")
-                .with_response(__rpc::of!(Greeting, Result < Greeting >)),
-            __rpc::server_streaming::<String, Greeting>("/demo.v1.Greeter/Follow")
+            __rpc::of!([GreeterGreetRequest] [Greeting] in Result < Greeting >)
+                .method("/demo.v1.Greeter/Greet", __rpc::Shape::Unary)
+                .with_docs("Greets one person."),
+            __rpc::of!([String] [Greeting] in Result < Streaming < Greeting > >)
+                .method("/demo.v1.Greeter/Follow", __rpc::Shape::ServerStreaming)
                 .with_docs("Greets again and again.")
-                .with_argument("name", "")
-                .with_response(__rpc::of!(Greeting, Result < Streaming < Greeting > >)),
-            __rpc::client_streaming::<String, u64>("/demo.v1.Greeter/Collect")
-                .with_docs("Counts names.")
-                .with_response(__rpc::of!(u64, Result < u64 >)),
-            __rpc::bidirectional::<Line, Line>("/demo.v1.Greeter/Chat")
-                .with_docs("Talks.")
-                .with_response(__rpc::of!(Line, Result < Streaming < Line > >)),
-            __rpc::oneway::<Event>("/demo.v1.Greeter/Note")
+                .with_argument("name", ""),
+            __rpc::of!([String] [u64] in Result < u64 >)
+                .method("/demo.v1.Greeter/Collect", __rpc::Shape::ClientStreaming)
+                .with_docs("Counts names."),
+            __rpc::of!([Line] [Line] in Result < Streaming < Line > >)
+                .method("/demo.v1.Greeter/Chat", __rpc::Shape::Bidirectional)
+                .with_docs("Talks."),
+            __rpc::of!("/demo.v1.Greeter/Note", [Event])
                 .with_docs("Takes a note.")
                 .with_argument("event", ""),
         ],

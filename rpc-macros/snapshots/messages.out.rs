@@ -45,16 +45,10 @@ const _: () = {
             > as __rpc::prost_field::ProstField<_>>::emit_field(&self.old, 5, __sink);
         }
         #[inline]
-        fn assemble<'de, __S: __rpc::record::Source<'de>>(
-            __old: __rpc::Option<Self>,
+        fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = match __old {
-                __rpc::Some(Self { text: f0, at: f1, old: f2 }) => {
-                    (__rpc::Some(f0), __rpc::Some(f1), __rpc::Some(f2))
-                }
-                _ => (__rpc::None, __rpc::None, __rpc::None),
-            };
+            let mut __slots = (__rpc::None, __rpc::None, __rpc::None);
             if __S::HAS_KEYS {
                 while let __rpc::Some(__tag) = __S::key(__source) {
                     match __tag {
@@ -92,7 +86,41 @@ const _: () = {
                 old: __rpc::record::filled(&mut __slots.2),
             })
         }
+        #[inline]
+        fn merge(
+            &mut self,
+            __tag: __rpc::u32,
+            __wire: __rpc::WireType,
+            __input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<(), __rpc::DecodeError> {
+            match __tag {
+                1 => {
+                    return <String as __rpc::Field>::merge_field(
+                        &mut self.text,
+                        __wire,
+                        __input,
+                    );
+                }
+                4 => {
+                    return <u64 as __rpc::Field>::merge_field(
+                        &mut self.at,
+                        __wire,
+                        __input,
+                    );
+                }
+                5 => {
+                    return <Option<
+                        pb::Old,
+                    > as __rpc::prost_field::ProstField<
+                        _,
+                    >>::merge_field(&mut self.old, __wire, __input);
+                }
+                _ => {}
+            }
+            __input.skip(__tag, __wire)
+        }
     }
+    ::blixard_rpc::__nested!(Greeting);
     ::blixard_rpc::__message!(Greeting);
 };
 #[derive(::blixard_rpc::Message)]
@@ -108,7 +136,9 @@ pub struct Greeting {
     old: Option<pb::Old>,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Greeting);
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(
+        Greeting
+    );
 };
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
@@ -132,11 +162,11 @@ const _: () = {
                 Self::Other(number) => *number,
             }
         }
-        fn from_number(number: i32) -> Self {
+        fn from_number(number: i32) -> __rpc::Option<Self> {
             match number {
-                0 => Self::Red,
-                4 => Self::DarkBlue,
-                number => Self::Other(number),
+                0 => __rpc::Some(Self::Red),
+                4 => __rpc::Some(Self::DarkBlue),
+                _ => __rpc::Some(Self::Other(number)),
             }
         }
     }
@@ -149,49 +179,30 @@ const _: () = {
                 Self::Red => __out.serialize_unit_variant("Color", 0, "Red"),
                 Self::DarkBlue => __out.serialize_unit_variant("Color", 1, "DarkBlue"),
                 Self::Other(__value) => {
-                    __out
-                        .serialize_newtype_variant(
-                            "Color",
-                            2,
-                            "Other",
-                            &__rpc::serial::FieldOf::<0, Self, _>::new(__value),
-                        )
+                    <i32 as __rpc::Sendable<
+                        { __rpc::PRESENT },
+                    >>::write_variant(__value, ("Color", 2, "Other"), __out)
                 }
             }
         }
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
+        fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
             __rpc::serial::variants(__input, "Color")
         }
     }
-    impl __rpc::serial::HasField<0, i32> for Color {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &i32,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <i32 as __rpc::Value>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<i32, __D::Error> {
-            <i32 as __rpc::Value>::deserialize(__input)
-        }
-    }
     impl __rpc::serial::Variants for Color {
-        const VARIANTS: &'static [&'static str] = &["Red", "DarkBlue", "Other"];
+        const VARIANTS: &'static [&'static __rpc::str] = &["Red", "DarkBlue", "Other"];
         #[inline]
-        fn variant<'de, __A: __rpc::serde::de::VariantAccess<'de>>(
-            __position: usize,
+        fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
+            __position: __rpc::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Red),
                 1 => __input.unit_variant().map(|()| Self::DarkBlue),
                 2 => {
-                    __rpc::serial::FieldOf::<0, Self, _>::variant(__input)
+                    <i32 as __rpc::Sendable<{ __rpc::PRESENT }>>::read_variant(__input)
                         .map(Self::Other)
                 }
                 _ => __rpc::serial::unknown_variant("Color"),
@@ -199,6 +210,7 @@ const _: () = {
         }
     }
     ::blixard_rpc::__enumeration!(Color);
+    ::blixard_rpc::__single!(Color);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -211,7 +223,7 @@ enum Color {
     Other(i32),
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Color);
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(Color);
 };
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
@@ -256,7 +268,12 @@ const _: () = {
                         "painted",
                         "",
                         7,
-                        __rpc::VariantPayload::Value(<Color as __rpc::Value>::value_type),
+                        __rpc::VariantPayload::Value(|schema| {
+                            <Color as __rpc::Sendable<
+                                { __rpc::PRESENT },
+                            >>::field_type(schema)
+                                .value()
+                        }),
                     ),
                 ],
                 unknown: __rpc::Option::Some(3usize),
@@ -273,55 +290,79 @@ const _: () = {
                         |out| __rpc::record::put::<2, _>(self, out),
                     )
                 }
-                Self::Painted(f0) => <Color as __rpc::Value>::put_always(f0, 7, out),
+                Self::Painted(f0) => {
+                    <Color as __rpc::Sendable<
+                        { __rpc::PRESENT },
+                    >>::emit_field(f0, 7, out)
+                }
                 Self::Unknown => {}
             }
         }
         fn take_fields(
-            old: __rpc::Option<Self>,
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            let mut slot = old;
-            while let __rpc::Option::Some((tag, wire)) = input.key()? {
-                match tag {
-                    1 => {
-                        <() as __rpc::Value>::take_checked(
-                                &mut __rpc::Option::None,
-                                wire,
-                                input,
-                            )
-                            .map_err(|error| error.within("Event", "started"))?;
-                        slot = __rpc::Option::Some(Self::Started);
-                    }
-                    2 => {
-                        let old = slot.take();
-                        slot = __rpc::Option::Some(
-                            input
-                                .message(
-                                    wire,
-                                    |input| __rpc::record::take::<2, _>(old, input),
-                                )
-                                .map_err(|error| error.within("Event", "moved"))?,
-                        );
-                    }
-                    7 => {
-                        let mut f0 = match slot.take() {
-                            __rpc::Option::Some(Self::Painted(f0)) => {
-                                __rpc::Option::Some(f0)
-                            }
-                            _ => __rpc::Option::None,
-                        };
-                        <Color as __rpc::Value>::take_checked(&mut f0, wire, input)
-                            .map_err(|error| error.within("Event", "painted"))?;
-                        slot = f0.map(Self::Painted);
-                    }
-                    _ => input.skip(tag, wire)?,
+            match __rpc::proto::take_choice(input)? {
+                __rpc::Some(value) => __rpc::Result::Ok(value),
+                __rpc::None => __rpc::Result::Ok(Self::Unknown),
+            }
+        }
+        #[inline]
+        fn merge_fields(
+            &mut self,
+            input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<(), __rpc::DecodeError> {
+            __rpc::proto::merge_choice(self, input)
+        }
+    }
+    impl __rpc::Choice for Event {
+        fn take_variant(
+            old: __rpc::Option<&mut Self>,
+            tag: __rpc::u32,
+            wire: __rpc::WireType,
+            input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<__rpc::Option<Self>, __rpc::DecodeError> {
+            let field;
+            let taken = match tag {
+                1 => {
+                    field = "started";
+                    <() as __rpc::Value>::take_as_field(wire, input)
+                        .map(|()| __rpc::Some(Self::Started))
                 }
-            }
-            match slot {
-                __rpc::Option::Some(value) => __rpc::Result::Ok(value),
-                __rpc::Option::None => __rpc::Result::Ok(Self::Unknown),
-            }
+                2 => {
+                    field = "moved";
+                    __rpc::record::take_variant::<
+                        2,
+                        _,
+                    >(
+                        match old {
+                            __rpc::Some(Self::Moved { .. }) => old,
+                            _ => __rpc::None,
+                        },
+                        wire,
+                        input,
+                    )
+                }
+                7 => {
+                    field = "painted";
+                    match old {
+                        __rpc::Some(Self::Painted(f0)) => {
+                            __rpc::proto::unchanged(
+                                <Color as __rpc::Sendable<
+                                    { __rpc::PRESENT },
+                                >>::merge_field(f0, wire, input),
+                            )
+                        }
+                        _ => {
+                            <Color as __rpc::Sendable<
+                                { __rpc::PRESENT },
+                            >>::take_field(wire, input)
+                                .map(|f0| __rpc::Some(Self::Painted(f0)))
+                        }
+                    }
+                }
+                _ => return __rpc::proto::unchanged(input.skip(tag, wire)),
+            };
+            taken.map_err(|error| error.within("Event", field))
         }
     }
     impl __rpc::record::Record<2> for Event {
@@ -337,16 +378,10 @@ const _: () = {
             }
         }
         #[inline]
-        fn assemble<'de, __S: __rpc::record::Source<'de>>(
-            __old: __rpc::Option<Self>,
+        fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = match __old {
-                __rpc::Some(Self::Moved { by: f0, of: f1 }) => {
-                    (__rpc::Some(f0), __rpc::Some(f1))
-                }
-                _ => (__rpc::None, __rpc::None),
-            };
+            let mut __slots = (__rpc::None, __rpc::None);
             if __S::HAS_KEYS {
                 while let __rpc::Some(__tag) = __S::key(__source) {
                     match __tag {
@@ -370,6 +405,26 @@ const _: () = {
                 of: __rpc::record::filled(&mut __slots.1),
             })
         }
+        #[inline]
+        fn merge(
+            &mut self,
+            __tag: __rpc::u32,
+            __wire: __rpc::WireType,
+            __input: &mut __rpc::Input<'_>,
+        ) -> __rpc::Result<(), __rpc::DecodeError> {
+            if let __rpc::Some(Self::Moved { by: f0, of: f1 }) = __rpc::Some(self) {
+                match __tag {
+                    1 => return <i32 as __rpc::Field>::merge_field(f0, __wire, __input),
+                    2 => {
+                        return <Box<
+                            Self,
+                        > as __rpc::Field>::merge_field(f1, __wire, __input);
+                    }
+                    _ => {}
+                }
+            }
+            __input.skip(__tag, __wire)
+        }
     }
     impl __rpc::serial::Serial for Event {
         fn write<__S: __rpc::serde::Serializer>(
@@ -382,55 +437,36 @@ const _: () = {
                     __rpc::record::write_variant::<2, _, _>(self, 1, "Moved", __out)
                 }
                 Self::Painted(__value) => {
-                    __out
-                        .serialize_newtype_variant(
-                            "Event",
-                            2,
-                            "Painted",
-                            &__rpc::serial::FieldOf::<0, Self, _>::new(__value),
-                        )
+                    <Color as __rpc::Sendable<
+                        { __rpc::PRESENT },
+                    >>::write_variant(__value, ("Event", 2, "Painted"), __out)
                 }
                 Self::Unknown => __out.serialize_unit_variant("Event", 3, "Unknown"),
             }
         }
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
+        fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
             __rpc::serial::variants(__input, "Event")
         }
     }
-    impl __rpc::serial::HasField<0, Color> for Event {
-        #[inline]
-        fn write<__S: __rpc::serde::Serializer>(
-            __value: &Color,
-            __out: __S,
-        ) -> __rpc::serial::Written<__S> {
-            <Color as __rpc::Value>::serialize(__value, __out)
-        }
-        #[inline]
-        fn read<'de, __D: __rpc::serde::Deserializer<'de>>(
-            __input: __D,
-        ) -> __rpc::Result<Color, __D::Error> {
-            <Color as __rpc::Value>::deserialize(__input)
-        }
-    }
     impl __rpc::serial::Variants for Event {
-        const VARIANTS: &'static [&'static str] = &[
+        const VARIANTS: &'static [&'static __rpc::str] = &[
             "Started",
             "Moved",
             "Painted",
             "Unknown",
         ];
         #[inline]
-        fn variant<'de, __A: __rpc::serde::de::VariantAccess<'de>>(
-            __position: usize,
+        fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
+            __position: __rpc::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Started),
                 1 => __rpc::record::read_variant::<2, _, _>(__input),
                 2 => {
-                    __rpc::serial::FieldOf::<0, Self, _>::variant(__input)
+                    <Color as __rpc::Sendable<{ __rpc::PRESENT }>>::read_variant(__input)
                         .map(Self::Painted)
                 }
                 3 => __input.unit_variant().map(|()| Self::Unknown),
@@ -438,6 +474,7 @@ const _: () = {
             }
         }
     }
+    ::blixard_rpc::__nested!(Event);
     ::blixard_rpc::__message!(Event);
 };
 #[derive(::blixard_rpc::Message)]
@@ -451,22 +488,29 @@ enum Event {
     Unknown,
 }
 const _: () = {
-    ::blixard_rpc::__serde!(Event);
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(Event);
 };
-::blixard_rpc::__newtype!(Key, String);
+const _: () = {
+    use ::blixard_rpc::codegen as __rpc;
+    ::blixard_rpc::__newtype!(Key, String, false);
+    ::blixard_rpc::__single!(Key);
+};
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
 /// Key.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key(pub String);
 const _: () = {
-    ::blixard_rpc::__serde!(Key);
-    impl ::blixard_rpc::codegen::Key for Key {}
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(Key);
 };
-::blixard_rpc::__field!(Keys, Vec < Key >);
+const _: () = {
+    use ::blixard_rpc::codegen as __rpc;
+    ::blixard_rpc::__newtype!(Keys, Vec < Key >, true);
+    ::blixard_rpc::__single!(Keys);
+};
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
 struct Keys(Vec<Key>);
 const _: () = {
-    ::blixard_rpc::__serde!(Keys);
+    ::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(Keys);
 };

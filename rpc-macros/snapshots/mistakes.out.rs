@@ -56,7 +56,7 @@ const _: () = {
     }
 };
 ::core::compile_error! {
-    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `prefix`, `file_descriptor_set`, `without_deref`, `crate`"
+    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `prefix`, `file_descriptor_set`, `without_deref`, `serde`, `crate`"
 }
 ::core::compile_error! {
     "a method cannot be generic, because both sides must know the types that are sent: write concrete types"
@@ -68,8 +68,5 @@ const _: () = {
     "calls run concurrently and share the service: write `&self`, and keep mutable state in a `Mutex`, an atomic or a channel"
 }
 ::core::compile_error! {
-    "an argument cannot be borrowed, because it is sent over the network: write `String`"
-}
-::core::compile_error! {
-    "a call can fail: write `-> Result<()>`, or `#[rpc(oneway)]` if the caller does not wait for the result"
+    "a call can fail: write `-> blixard_rpc::Result<()>`, or `#[rpc(oneway)]` if the caller does not wait for the result"
 }

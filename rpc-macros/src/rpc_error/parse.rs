@@ -317,7 +317,7 @@ mod tests {
         };
         check("none", "none");
         check("a {0} b {0:?} c", "a {value} b {value:?} c");
-        check("{{0}} {1} {x} {{{0}}}", "{{0}} {1} {x} {{{value}}}");
+        check("{{0}} {1} {x} {{{0}}}", "{{0}} {value1} {x} {{{value}}}");
         check("open {", "open {");
     }
 }

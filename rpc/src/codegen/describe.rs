@@ -126,9 +126,19 @@ pub const fn oneway(path: &'static str, sent: Part) -> MethodDescriptor {
     }
 }
 
-/// Creates the descriptor of a method.
-#[must_use]
-pub const fn method(
+/// The request and the response of a method.
+#[derive(Debug)]
+pub struct Parts(pub Part, pub Part);
+
+impl Parts {
+    /// Creates the descriptor of the method.
+    #[must_use]
+    pub const fn method(self, path: &'static str, shape: Shape) -> MethodDescriptor {
+        method(path, shape, self.0, self.1)
+    }
+}
+
+const fn method(
     path: &'static str,
     shape: Shape,
     request: Part,

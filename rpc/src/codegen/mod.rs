@@ -27,7 +27,7 @@ pub use serde;
 pub use self::{
     alias::{Borrowed, Returned},
     beside::{unwrap_items, wrap_items},
-    describe::{Part, Transferable, method, methods, oneway, service, with_errors},
+    describe::{Part, Parts, Transferable, methods, oneway, service, with_errors},
     detail::{
         Detailed, ErrorMessage, detail, other_status, sent_variant, with_detail, with_variant,
     },
@@ -35,6 +35,7 @@ pub use self::{
     pick::{MaybeDetailed, Otherwise, Pick},
 };
 pub use crate::{
+    __method as of, __whole as whole,
     call::{Codec, Context, ErrorOfCall, Fallible, Request, Response, Streaming},
     client::{CallOptions, Client},
     code::Code,

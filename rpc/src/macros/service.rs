@@ -132,3 +132,44 @@ macro_rules! __unparsed {
         };
     };
 }
+
+/// Creates the descriptor of a one-way method, or the `Parts` of another method. A request or a response is either a type in
+/// brackets, which is sent in the usual way, or a `Part` in parentheses.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __method {
+    ($path:literal, $request:tt) => {
+        $crate::codegen::oneway($path, $crate::__method!($request))
+    };
+    ($request:tt $response:tt in $output:ty) => {
+        $crate::codegen::Parts(
+            $crate::__method!($request),
+            $crate::codegen::with_errors(
+                $crate::codegen::Pick::<$output>::ERROR,
+                $crate::codegen::Pick::<$output>::ITEM_ERROR,
+                $crate::__method!($response, _, _),
+            ),
+        )
+    };
+    ([$type:ty] $($errors:tt)*) => {
+        <$type as $crate::codegen::Transferable<{ $crate::__whole!($type, $crate::codegen::PLAIN) } $($errors)*>>::PART
+    };
+    (($part:expr) $($errors:tt)*) => {
+        $part
+    };
+}
+
+/// Returns the way of a whole request or response, which is `$otherwise` if it is not a message.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __whole {
+    ($type:ty, $otherwise:expr) => {
+        if $crate::codegen::Pick::<$type>::IS_MESSAGE {
+            $crate::codegen::MESSAGE
+        } else if $crate::codegen::Pick::<$type>::IS_BOXED {
+            $crate::codegen::BOXED
+        } else {
+            $otherwise
+        }
+    };
+}

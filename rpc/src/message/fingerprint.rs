@@ -54,12 +54,11 @@ mod tests {
     };
 
     const fn unary<T: crate::Message>() -> MethodDescriptor {
-        codegen::method(
-            "/s.S/M",
-            Shape::Unary,
+        codegen::Parts(
             <T as Transferable<MESSAGE>>::PART,
             <() as Transferable<MESSAGE>>::PART,
         )
+        .method("/s.S/M", Shape::Unary)
     }
 
     /// Returns the text and the fingerprint of a service with one method that takes `$type`.

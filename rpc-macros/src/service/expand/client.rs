@@ -58,7 +58,7 @@ fn function(service: &Service, method: &Method, position: usize) -> TokenStream 
         let result = awaited();
         let convert = common::of_alias(ty, "from_result");
         let check = quote!(const _: () = <#ty as __rpc::Fallible>::CHECK;);
-        quote_spanned!(here=> #check async move { #convert(#result) })
+        quote_spanned!(here=> #check async move { #convert({ #result }) })
     } else if method.context.is_some() {
         let result = awaited();
         quote_spanned!(here=> async move { #result })
@@ -72,9 +72,15 @@ fn function(service: &Service, method: &Method, position: usize) -> TokenStream 
     quote!(#(#cfgs)* #signature { #check #body })
 }
 
-/// Generates the future of a call.
+/// Generates statements that end with the future of a call.
 fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
     let (index, request) = (common::index(service, position), request(service, method));
+    // An argument of the user can have the same name.
+    let name = Ident::new("request", Span::mixed_site());
+    let (made, request) = match method.request {
+        Request::Fields(_) => (quote!(let #name = #request;), quote!(#name)),
+        _ => (quote!(), request),
+    };
     let arguments = quote!(&__METHODS[#index], #request);
     let (here, mut shape) = (common::error_span(method), common::shape(method));
     if method.is_lent() {
@@ -90,7 +96,7 @@ fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
         }
         None => quote_spanned!(here=> self.0),
     };
-    quote_spanned!(here=> #carrier.#shape(#arguments))
+    quote_spanned!(here=> #made #carrier.#shape(#arguments))
 }
 
 /// Generates the request from the arguments.

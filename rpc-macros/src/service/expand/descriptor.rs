@@ -1,7 +1,7 @@
 //! Generates the static descriptor of the service, with one expression for each method.
 
 use proc_macro2::{Literal, TokenStream};
-use quote::{format_ident, quote};
+use quote::{ToTokens as _, format_ident, quote};
 use syn::{ReturnType, Type};
 
 use super::{
@@ -36,7 +36,6 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
         quote!(#(#cfgs)* #described)
     });
     quote! {
-        use __rpc::Otherwise as _;
         static __SERVICE: __rpc::ServiceDescriptor =
             __rpc::service(#full_name, #docs, __METHODS) #set #deprecated;
         static __METHODS: &[__rpc::MethodDescriptor] =
@@ -54,54 +53,61 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
 fn describe(service: &Service, method: &Method) -> TokenStream {
     let Method { docs, settings, .. } = method;
     let path = format!("/{}/{}", service.full_name, method.name);
-    let sent = |ty: &Type, place, errors: TokenStream| {
-        let way = ways::of(service, method, ty, place);
-        quote!(<#ty as __rpc::Transferable<{ #way } #errors>>)
-    };
-    let request = match &method.request {
-        Request::Unit => quote!(<() as __rpc::Transferable<{ __rpc::MESSAGE }>>),
-        Request::Message { ty, .. } => {
-            ways::of_slice(service, method).unwrap_or_else(|| sent(ty, ways::alone(ty), quote!()))
+    let is_usual = !service.serde && method.unless_context.is_none();
+    let sent = |ty: &Type, place, constant: &str, errors: TokenStream| {
+        if is_usual && place == Place::Whole && constant == "PART" {
+            return quote!([#ty]);
         }
-        Request::Stream { item, beside, .. } if beside.is_empty() => {
-            sent(item, Place::Whole, quote!())
-        }
-        Request::Fields(_) | Request::Stream { .. } => {
-            let request = service.request(method);
-            quote!(<#request as __rpc::Transferable<{ __rpc::MESSAGE }>>)
-        }
+        let (way, constant) = (
+            ways::of(service, method, ty, place),
+            format_ident!("{constant}"),
+        );
+        quote!((<#ty as __rpc::Transferable<{ #way } #errors>>::#constant))
     };
-    let request = match settings.no_side_effects {
-        Some(_) => quote!(#request::WITHOUT_EFFECTS),
-        None => quote!(#request::PART),
+    let constant = if settings.no_side_effects.is_some() {
+        "WITHOUT_EFFECTS"
+    } else {
+        "PART"
     };
-    let errors = quote!(, _, _);
+    let request = |ty: &Type, place| sent(ty, place, constant, quote!());
+    let request = match (&method.request, ways::of_slice(service, method)) {
+        (_, Some(slice)) => {
+            let constant = format_ident!("{constant}");
+            quote!((#slice::#constant))
+        }
+        (Request::Unit, _) => request(&Type::Verbatim(quote!(())), Place::Whole),
+        (Request::Message { ty, .. }, _) => request(ty, ways::alone(ty)),
+        (Request::Stream { item, beside, .. }, _) if beside.is_empty() => {
+            request(item, Place::Whole)
+        }
+        _ => request(
+            &Type::Verbatim(service.request(method).into_token_stream()),
+            Place::Whole,
+        ),
+    };
+    let response = |ty: &Type, place| Some(sent(ty, place, "PART", quote!(, _, _)));
     let response = match &method.response {
         Response::Nothing => None,
-        Response::Message(ty) => Some(sent(ty, ways::alone(ty), errors)),
-        Response::Stream(ty) => Some(sent(ty, Place::Whole, errors)),
+        Response::Message(ty) => response(ty, ways::alone(ty)),
+        Response::Stream(ty) => response(ty, Place::Whole),
         Response::Alias(ty) => {
             let written = last(ty).and_then(|it| arguments(it).first().copied());
-            Some(sent(
+            response(
                 &Type::Verbatim(common::of_alias(ty, "Value")),
                 written.map_or(Place::Whole, ways::alone),
-                errors,
-            ))
+            )
         }
     };
     let created = match (response, &method.signature.output) {
         (Some(response), ReturnType::Type(_, output)) => {
             let shape = format_ident!("{}", wire_name(&common::shape(method)));
-            let pick = quote!(__rpc::Pick::<#output>);
             // The `.proto` files of the releases do not have the error of a generic alias.
             let is_declared = common::own_error(method).is_some()
                 || last(output).is_some_and(|it| it.arguments.is_none());
-            let error = is_declared.then(|| quote!(.with_error(#pick::ERROR)));
-            let response =
-                quote!(__rpc::with_errors(#pick::ERROR, #pick::ITEM_ERROR, #response::PART));
-            quote!(__rpc::method(#path, __rpc::Shape::#shape, #request, #response) #error)
+            let error = is_declared.then(|| quote!(.with_error(__rpc::Pick::<#output>::ERROR)));
+            quote!(__rpc::of!(#request #response in #output).method(#path, __rpc::Shape::#shape) #error)
         }
-        _ => quote!(__rpc::oneway(#path, #request)),
+        _ => quote!(__rpc::of!(#path, #request)),
     };
     let docs = (!docs.is_empty()).then(|| quote!(.with_docs(#docs)));
     let argument = match &method.request {

@@ -44,7 +44,7 @@ pub(crate) fn service(service: &Service) -> TokenStream {
         #connect
         #allow
         const _: () = {
-            use ::blixard_rpc::codegen as __rpc;
+            use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
             #descriptor
             #server
             #client

@@ -1,6 +1,7 @@
 //! The rules for the way in which a method sends each of its types.
 
 use proc_macro2::TokenStream;
+use quote::quote;
 use syn::Type;
 
 use crate::{
@@ -34,14 +35,16 @@ pub(super) fn of(service: &Service, method: &Method, ty: &Type, place: Place) ->
     } else {
         "PLAIN"
     };
-    if place == Place::Whole {
-        rules.extend([(ty, "MESSAGE", "MESSAGE"), (ty, "BOXED", "BOXED")]);
-    }
     if service.serde || place == Place::Variant {
         rules.push((ty, "VALUE", own));
         rules.extend((place != Place::Whole).then_some((ty, "PROST", "PROST")));
     }
-    way::first(&rules, if service.serde { "SERDE" } else { own })
+    let way = way::first(&rules, if service.serde { "SERDE" } else { own });
+    if place == Place::Whole {
+        quote!(__rpc::whole!(#ty, #way))
+    } else {
+        way
+    }
 }
 
 /// Returns the place of the only argument or of a result. A `Vec` of an alias of `u8` is a field like other lists, as in the releases.
@@ -63,5 +66,5 @@ pub(super) fn of_slice(service: &Service, method: &Method) -> Option<TokenStream
     };
     let way = of(service, method, ty, Place::Field);
     (slice != ty && alone(ty) == Place::Field)
-        .then(|| quote::quote!(<#ty as __rpc::Lendable<#slice, { #way }>>))
+        .then(|| quote!(<#ty as __rpc::Lendable<#slice, { #way }>>))
 }
