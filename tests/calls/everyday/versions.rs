@@ -10,6 +10,7 @@ use blixard_rpc_schema::{Whom, compare};
 
 #[message]
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[proto_name("Color")]
 enum Before {
     Red,
     Green,
@@ -17,6 +18,7 @@ enum Before {
 
 #[message]
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[proto_name("Color")]
 enum After {
     Green,
     Red,
@@ -66,10 +68,10 @@ fn the_check_of_proto_files_agrees() {
         .map(|it| file_descriptor_set(&[it]).unwrap());
     let mut breaks = compare(&old, &new);
     breaks.retain(|it| it.whom == Whom::Running);
-    for response in ["Inclusive", "OtherEnd", "Longer", "Keys", "Cbor"] {
+    for place in ["Inclusive", "OtherEnd", "Longer", "Color", "Cbor"] {
         assert!(
-            breaks.iter().any(|it| it.place.contains(response)),
-            "{response} in {breaks:#?}"
+            breaks.iter().any(|it| it.place.contains(place)),
+            "{place} in {breaks:#?}"
         );
     }
 }
