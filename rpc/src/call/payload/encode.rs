@@ -341,6 +341,7 @@ fn too_much(metadata: &Metadata, sizes: SizeLimits, path: &str, owner: &str) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::{MESSAGE, Message};
     use crate::method::MAX_MESSAGE_BYTES;
     use crate::{call::Batch, code::Code};
 
@@ -348,11 +349,12 @@ mod tests {
     fn a_large_message_leaves_no_large_buffer() {
         for (bytes, limit_bytes) in [(1 << 20, 1 << 21), (1 << 20, 10)] {
             let message = Bytes::from(vec![0; bytes]);
-            let _ = encode(&message, Codec::Protobuf, limit_bytes, "/a/B");
+            let _ = encode::<_, MESSAGE>(&message, Codec::Protobuf, limit_bytes, "/a/B");
             let kept = SCRATCH.take();
             assert!(kept.capacity() <= SCRATCH_BYTES, "{}", kept.capacity());
         }
-        let small = encode(&Bytes::from_static(b"x"), Codec::Protobuf, 10, "/a/B").unwrap();
+        let small =
+            encode::<_, MESSAGE>(&Bytes::from_static(b"x"), Codec::Protobuf, 10, "/a/B").unwrap();
         assert_eq!(small[..], [0x0a, 1, b'x']);
         assert!(SCRATCH.take().capacity() > 0, "it is kept for the next one");
     }
@@ -361,7 +363,7 @@ mod tests {
     fn a_failed_append_leaves_the_buffer_unchanged() {
         let mut out = BytesMut::new();
         let mut append = |message: &str, limit_bytes| {
-            append(
+            append::<_, MESSAGE>(
                 &message.to_owned(),
                 Codec::Protobuf,
                 limit_bytes,
@@ -401,26 +403,26 @@ mod tests {
 
     /// Checks that a message is accepted when it is sent and when it is received, in both codecs, or rejected when it is sent.
     #[track_caller]
-    fn check<M: crate::Message + Clone + PartialEq + std::fmt::Debug>(
+    fn check<M: Message + Clone + PartialEq + std::fmt::Debug>(
         message: &M,
         limit_bytes: usize,
         passes: bool,
     ) {
         for codec in [Codec::Protobuf, Codec::Postcard] {
-            let encoded = encode(message, codec, limit_bytes, "/a/B");
-            let owned = encode_owned(message.clone(), codec, limit_bytes, "/a/B");
+            let encoded = encode::<_, MESSAGE>(message, codec, limit_bytes, "/a/B");
+            let owned = encode_owned::<_, MESSAGE>(message.clone(), codec, limit_bytes, "/a/B");
             let mut batch = BytesMut::new();
-            let appended = append(message, codec, limit_bytes, "/a/B", &mut batch);
+            let appended = append::<_, MESSAGE>(message, codec, limit_bytes, "/a/B", &mut batch);
             assert_eq!(encoded.is_ok(), passes, "{codec:?}: {encoded:?}");
             assert_eq!(owned.is_ok(), passes, "{codec:?}: {owned:?}");
             assert_eq!(appended.is_ok(), passes, "{codec:?}: {appended:?}");
             if let Ok(encoded) = encoded {
-                let decoded: M = decode(encoded, codec, limit_bytes, "/a/B").unwrap();
+                let decoded: M = decode::<_, MESSAGE>(encoded, codec, limit_bytes, "/a/B").unwrap();
                 assert!(decoded == *message);
             } else {
                 // The same message from a sender with a higher limit is rejected by the receiver.
-                let encoded = encode(message, codec, usize::MAX, "/a/B").unwrap();
-                let status = decode::<M>(encoded, codec, limit_bytes, "/a/B").unwrap_err();
+                let encoded = encode::<_, MESSAGE>(message, codec, usize::MAX, "/a/B").unwrap();
+                let status = decode::<M, MESSAGE>(encoded, codec, limit_bytes, "/a/B").unwrap_err();
                 assert_eq!(status.code(), Code::ResourceExhausted);
             }
         }
