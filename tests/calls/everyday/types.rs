@@ -59,21 +59,24 @@ struct Forms {
     policies: Vec<Policy<u8>>,
     options: Vec<Option<Option<()>>>,
     limits: Vec<Limit>,
-    maps: HashMap<Level, BTreeMap<(u8, [u8; 2]), Option<bool>>>,
+    maps: HashMap<Level, Flags>,
     odd_keys: (BTreeMap<(), ()>, BTreeMap<PathBuf, BTreeSet<u8>>),
     outcomes: [Result<u128, i128>; 3],
-    texts: (
-        Arc<str>,
-        Cow<'static, str>,
-        Box<Path>,
-        Box<[u8]>,
-        Arc<[String]>,
-    ),
+    texts: Texts,
     numbers: (NonZeroU8, NonZeroU128),
     ranges: (Range<u64>, RangeInclusive<char>, Bound<u8>),
     tree: Tree,
     key: Key<std::time::Instant>,
 }
+
+type Flags = BTreeMap<(u8, [u8; 2]), Option<bool>>;
+type Texts = (
+    Arc<str>,
+    Cow<'static, str>,
+    Box<Path>,
+    Box<[u8]>,
+    Arc<[String]>,
+);
 
 fn forms() -> Forms {
     use Policy::{Between, Local, Maybe, Not, Nothing, Only};
