@@ -118,6 +118,10 @@ upgrade RELEASED="aaa05ce":
 simulate SEEDS="0..100000":
     SEEDS={{SEEDS}} bash .ci/check long-simulation
 
+# The same for clusters of an application on the Raft transport.
+simulate-raft SEEDS="0..10000":
+    SEEDS={{SEEDS}} bash .ci/check long-raft
+
 # Applies known bugs of connections and Raft, each of which a test must find. It patches the work tree. `just mutants any_stream_wins` applies one.
 mutants *NAMES:
     tests/mutants/run {{NAMES}}

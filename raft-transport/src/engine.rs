@@ -1,6 +1,10 @@
 //! [`Engine`]: the interface between the transport and a Raft engine.
 
-use std::future::{Future, ready};
+use std::{
+    any::Any,
+    future::{Future, ready},
+    sync::Arc,
+};
 
 use blixard_rpc::{Result, Status, Streaming};
 use blixard_services::raft::RaftMessage;
@@ -116,6 +120,12 @@ pub trait Engine: Send + Sync + 'static {
     /// Receives an event from the transport. The implementation must not block.
     fn event(&self, event: Event) {
         let _ = event;
+    }
+
+    /// Returns state that the sending side of an adapter needs. That side is created before the engine, and knows only the transport.
+    #[doc(hidden)]
+    fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        None
     }
 }
 

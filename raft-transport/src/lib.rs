@@ -9,6 +9,7 @@
 //!   [`Peer::append`]) or one-way messages ([`Peer::send`]), and uploads snapshots with [`Peer::snapshot`].
 //! - [`Engine`] receives requests and messages. [`Transport::server`] serves an engine and passes it the id of the authenticated sender.
 //!   Callers that are not members of the cluster never reach the engine.
+//! - [`Groups`] serves the engines of several clusters on one server.
 //!
 //! # Cargo features
 //!
@@ -16,7 +17,9 @@
 //! |---|---|
 //! | `iroh` (default) | connections to members over iroh |
 //! | `grpc` | connections to members over gRPC with mutual TLS |
-//! | `openraft` | the network of openraft, and its storage on redb |
+//! | `openraft-0-10` | the network of openraft 0.10.2, and its storage on redb |
+//! | `openraft` | the same for openraft 0.10.0-alpha.37; takes precedence |
+//! | `testing` | members that run inside of `blixard_rpc::testing::simulate` |
 //! | `tikv` | an adapter for TiKV's `raft`, whose build runs `protoc` |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -25,16 +28,18 @@ mod class;
 mod config;
 mod engine;
 mod error;
+mod groups;
 #[doc(hidden)]
 pub mod health;
 mod inbound;
 mod member;
 mod metrics;
 mod network;
-#[cfg(feature = "openraft")]
+#[cfg(feature = "openraft-0-10")]
 pub mod openraft;
 mod outbound;
 mod peer;
+mod platform;
 mod random;
 mod schedule;
 mod snapshot;
@@ -50,6 +55,7 @@ pub use config::{
 };
 pub use engine::{Ask, Dropped, Engine, Event};
 pub use error::SendError;
+pub use groups::Groups;
 pub use health::Standing;
 pub use inbound::Inbound;
 pub use member::{Member, MemberId};

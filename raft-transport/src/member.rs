@@ -126,6 +126,56 @@ impl Member {
         Some(self.keys.iter().fold(peer, GrpcPeer::key_id))
     }
 
+    /// Returns whether the two members have an address in common, so that one pool gives them the same connection.
+    pub(crate) fn shares_address(&self, other: &Self) -> bool {
+        #[cfg(feature = "iroh")]
+        if self.iroh.is_some() && self.iroh == other.iroh {
+            return true;
+        }
+        #[cfg(feature = "grpc")]
+        if self.grpc.is_some() && self.grpc == other.grpc {
+            return true;
+        }
+        self == other
+    }
+
+    /// Adds what only the configuration knows about this member: further identities, relays, and the addresses that the member lacks.
+    #[cfg(feature = "openraft-0-10")]
+    pub(crate) fn completed_by(mut self, configured: &Self) -> Self {
+        if configured.keys.first().is_some() && !self.shares_identity(configured) {
+            // The member was replaced.
+            return self;
+        }
+        // A recorded key of a certificate replaces the configured ones, because the certificate may have been renewed.
+        if self.keys.others.is_empty() {
+            configured.keys.iter().for_each(|key| self.keys.add(key));
+            self.has_explicit_key = configured.has_explicit_key || configured.names.is_empty();
+        }
+        self.names.clone_from(&configured.names);
+        #[cfg(feature = "iroh")]
+        if let Some(known) = &configured.iroh {
+            let address = self.iroh.as_ref().unwrap_or(known).address().clone();
+            // After a move, another endpoint could answer at the configured IP address.
+            let has_ip = address.ip_addrs().next().is_some();
+            let kept = known
+                .address()
+                .addrs
+                .iter()
+                .filter(|it| !(has_ip && it.is_ip()));
+            self.iroh = Some(address.with_addrs(kept.cloned()).into());
+        }
+        #[cfg(feature = "grpc")]
+        if let Some(known) = &configured.grpc
+            && self
+                .grpc
+                .as_ref()
+                .is_none_or(|it| it.to_string() == known.to_string())
+        {
+            self.grpc = Some(known.clone());
+        }
+        self
+    }
+
     /// Returns whether the two members share a key or a certificate name.
     pub(crate) fn shares_identity(&self, other: &Self) -> bool {
         self.keys.iter().any(|key| other.keys.has(&key))
@@ -179,7 +229,7 @@ impl Keys {
     }
 
     /// Returns the first Ed25519 key, which is the id of the member on iroh.
-    #[cfg(feature = "openraft")]
+    #[cfg(feature = "openraft-0-10")]
     pub(crate) fn first(&self) -> Option<&[u8; 32]> {
         self.ed25519.first()
     }

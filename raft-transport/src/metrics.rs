@@ -1,6 +1,6 @@
 //! [`PeerStatus`]: the status of a member, and the metrics of the transport as Prometheus text.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 use blixard_rpc::{observe::Family, runner::Transport as Route};
 
@@ -71,57 +71,81 @@ impl PeerStatus {
     }
 }
 
-/// Renders all metrics in the text format of Prometheus.
-pub(crate) fn render(shared: &TransportState) -> String {
+/// Renders the metrics of some groups in the text format of Prometheus. With `names_groups`, each series has the label `cluster`.
+pub(crate) fn render(groups: &[&TransportState], names_groups: bool) -> String {
     let mut out = String::new();
-    let peers = shared.peers();
+    let put = |family: &mut Family<'_>,
+               group: &TransportState,
+               labels: &[(&str, &dyn Display)],
+               value: &dyn Display| {
+        let name = [("cluster", &group.config.cluster as &dyn Display)];
+        family.put(
+            &[&name[..usize::from(names_groups)], labels].concat(),
+            value,
+        );
+    };
+    let peers = groups.iter().flat_map(|group| {
+        group
+            .peers()
+            .into_iter()
+            .map(|peer| (*group, PeerStatus::of(group, &peer), peer))
+    });
+    let peers = Vec::from_iter(peers);
     let each = || {
-        peers
-            .iter()
-            .flat_map(|peer| Class::ALL.into_iter().map(move |class| (peer, class)))
+        peers.iter().flat_map(|(group, status, peer)| {
+            status
+                .classes
+                .iter()
+                .map(move |class| (*group, peer, class))
+        })
     };
     for (name, help, count) in COUNTS {
         let mut family = Family::counter(&mut out, name, help);
-        for (peer, class) in each() {
-            let value = count(&peer.class(class).counts).get();
-            family.put(&[("peer", &peer.id()), ("class", &class.name())], value);
+        for (group, peer, ClassStatus { class, .. }) in each() {
+            let value = count(&peer.class(*class).counts).get();
+            put(
+                &mut family,
+                group,
+                &[("peer", &peer.id()), ("class", class)],
+                &value,
+            );
         }
     }
     let help = "Messages that were dropped, by reason.";
     let mut family = Family::counter(&mut out, "blixard_raft_dropped_messages_total", help);
-    for (peer, class) in each() {
+    for (group, peer, ClassStatus { class, .. }) in each() {
         for reason in Dropped::ALL {
-            let value = peer.class(class).counts.dropped(reason).get();
-            let (id, class, reason) = (peer.id(), class.name(), reason.name());
-            family.put(
-                &[("peer", &id), ("class", &class), ("reason", &reason)],
-                value,
+            let value = peer.class(*class).counts.dropped(reason).get();
+            let (id, reason) = (peer.id(), reason.name());
+            put(
+                &mut family,
+                group,
+                &[("peer", &id), ("class", class), ("reason", &reason)],
+                &value,
             );
         }
     }
-    let statuses: Vec<PeerStatus> = peers
-        .iter()
-        .map(|peer| PeerStatus::of(shared, peer))
-        .collect();
     for (name, help, gauge) in GAUGES {
         let mut family = Family::gauge(&mut out, name, help);
-        for status in &statuses {
-            for class in &status.classes {
-                // A value that was never measured has no series.
-                if let Some(value) = gauge(class) {
-                    let class = class.class.name();
-                    family.put(&[("peer", &status.id), ("class", &class)], value);
-                }
+        for (group, peer, status) in each() {
+            // A value that was never measured has no series.
+            if let Some(value) = gauge(status) {
+                put(
+                    &mut family,
+                    group,
+                    &[("peer", &peer.id()), ("class", &status.class)],
+                    &value,
+                );
             }
         }
     }
     let help = "Incoming requests and messages that were refused, by reason.";
     let mut family = Family::counter(&mut out, "blixard_raft_refused_total", help);
-    for reason in Refused::ALL {
-        family.put(
-            &[("reason", &reason.name())],
-            shared.refused.of(reason).get(),
-        );
+    for group in groups {
+        for reason in Refused::ALL {
+            let value = group.refused.of(reason).get();
+            put(&mut family, group, &[("reason", &reason.name())], &value);
+        }
     }
     out
 }

@@ -11,16 +11,16 @@ use std::{
 #[cfg(all(feature = "iroh", feature = "grpc"))]
 use blixard_rpc::runner::{Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Prefer};
 #[cfg(feature = "grpc")]
-use blixard_rpc::transport::grpc::GrpcConnector;
+use blixard_rpc::transport::grpc::{GrpcConnector, GrpcPeer};
 #[cfg(feature = "iroh")]
-use blixard_rpc::transport::iroh::IrohConnector;
+use blixard_rpc::transport::iroh::{IrohConnector, IrohPeer};
 use blixard_rpc::{
     Channel, Result, Status,
     backoff::Backoff,
     runner::{Mode, Transport},
 };
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-use blixard_rpc::{Connect, Pool, PoolConfig, PooledChannel};
+use blixard_rpc::{Connect, Pool, PoolConfig};
 
 use crate::{class::Purpose, member::Member};
 
@@ -30,7 +30,7 @@ use crate::{class::Purpose, member::Member};
 #[derive(Clone, Default)]
 pub struct Network {
     #[cfg(feature = "iroh")]
-    iroh: Option<IrohConnector>,
+    iroh: Option<Arc<dyn Fn(PoolConfig) -> Links<IrohPeer> + Send + Sync>>,
     #[cfg(feature = "grpc")]
     grpc: Option<GrpcConnector>,
     #[cfg(all(feature = "iroh", feature = "grpc"))]
@@ -51,8 +51,23 @@ impl Network {
     #[cfg(feature = "iroh")]
     #[must_use]
     pub fn iroh(mut self, connector: IrohConnector) -> Self {
-        self.iroh = Some(connector);
+        self.iroh = Some(Arc::new(move |config| pool(&connector, config)));
         self
+    }
+
+    /// Creates the network of a member on a simulated host, for all modes. Call it again after the host has crashed.
+    ///
+    /// Over iroh, the member has the key of the host. A simulation has no TLS, so gRPC needs [`insecure`](crate::TransportConfig::insecure).
+    #[cfg(all(feature = "testing", feature = "iroh"))]
+    #[must_use]
+    pub fn simulated(host: &blixard_rpc::testing::Host) -> Self {
+        let connector = host.iroh_connector();
+        Self {
+            iroh: Some(Arc::new(move |config| pool(&connector, config))),
+            #[cfg(feature = "grpc")]
+            grpc: Some(GrpcConnector::new().without_proxy()),
+            ..Self::default()
+        }
     }
 
     /// Connects over gRPC in the modes [`Grpc`](Mode::Grpc) and [`Dual`](Mode::Dual).
@@ -144,9 +159,9 @@ impl fmt::Debug for Network {
 pub(crate) struct Pools {
     network: Network,
     #[cfg(feature = "iroh")]
-    iroh: Option<[Pool<IrohConnector>; 2]>,
+    iroh: Option<[Links<IrohPeer>; 2]>,
     #[cfg(feature = "grpc")]
-    grpc: Option<[Pool<GrpcConnector>; 2]>,
+    grpc: Option<[Links<GrpcPeer>; 2]>,
 }
 
 impl Pools {
@@ -160,7 +175,7 @@ impl Pools {
             iroh: network
                 .iroh
                 .as_ref()
-                .map(|connector| Purpose::ALL.map(|_| pool(connector, config))),
+                .map(|pool| Purpose::ALL.map(|_| pool(config))),
             #[cfg(feature = "grpc")]
             grpc: network
                 .grpc
@@ -176,23 +191,15 @@ impl Pools {
 
     pub(crate) fn link(&self, member: &Member, purpose: Purpose) -> Link {
         #[cfg(feature = "iroh")]
-        let iroh = (|| {
-            let pool = &self.iroh.as_ref()?[purpose.index()];
-            let peer = member.iroh.clone()?;
-            Some(PooledLink {
-                pool: pool.clone(),
-                channel: pool.channel(peer),
-            })
-        })();
+        let iroh = self
+            .iroh
+            .as_ref()
+            .and_then(|it| member.iroh.clone().map(&it[purpose.index()]));
         #[cfg(feature = "grpc")]
-        let grpc = (|| {
-            let pool = &self.grpc.as_ref()?[purpose.index()];
-            let peer = member.grpc_peer()?;
-            Some(PooledLink {
-                pool: pool.clone(),
-                channel: pool.channel(peer),
-            })
-        })();
+        let grpc = self
+            .grpc
+            .as_ref()
+            .and_then(|it| member.grpc_peer().map(&it[purpose.index()]));
         let custom = self.network.custom.as_ref();
         Link {
             member: member.id,
@@ -202,8 +209,8 @@ impl Pools {
             dual: iroh.as_ref().zip(grpc.as_ref()).map(|(iroh, grpc)| {
                 let strategy = MigrationStrategy::new(Carry::Both(Prefer::Iroh));
                 DualChannel::with_config(
-                    Channel::new(iroh.channel.clone()),
-                    Channel::new(grpc.channel.clone()),
+                    iroh.channel.clone(),
+                    grpc.channel.clone(),
                     self.network.dual,
                     Migration::new(strategy),
                 )
@@ -218,9 +225,24 @@ impl Pools {
 
 /// Creates a pool without retries. Engines repeat their requests themselves, and must learn quickly that a member is unreachable.
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-fn pool<C: Connect + Clone>(connector: &C, config: PoolConfig) -> Pool<C> {
-    Pool::with_config(connector.clone(), config).without_retries()
+fn pool<C: Connect + Clone>(connector: &C, config: PoolConfig) -> Links<C::Peer> {
+    let pool = Pool::with_config(connector.clone(), config).without_retries();
+    Box::new(move |peer| {
+        let (pool, channel) = (pool.clone(), pool.channel(peer));
+        PooledLink {
+            channel: Channel::new(channel.clone()),
+            redial: Box::new(move |is_dead| {
+                if is_dead || !channel.is_connected() {
+                    pool.disconnect(channel.peer());
+                }
+            }),
+        }
+    })
 }
+
+/// A pool, as a function that returns its link to a peer.
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+type Links<P> = Box<dyn Fn(P) -> PooledLink + Send + Sync>;
 
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 fn pool_config(redial: Backoff) -> PoolConfig {
@@ -239,27 +261,18 @@ pub(crate) struct Link {
     closed_connections: AtomicU64,
     custom: Option<Channel>,
     #[cfg(feature = "iroh")]
-    iroh: Option<PooledLink<IrohConnector>>,
+    iroh: Option<PooledLink>,
     #[cfg(feature = "grpc")]
-    grpc: Option<PooledLink<GrpcConnector>>,
+    grpc: Option<PooledLink>,
     #[cfg(all(feature = "iroh", feature = "grpc"))]
     dual: Option<DualChannel>,
 }
 
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-struct PooledLink<C: Connect> {
-    pool: Pool<C>,
-    channel: PooledChannel<C>,
-}
-
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-impl<C: Connect> PooledLink<C> {
-    /// Ends a running back-off, so that the next call connects immediately. Also closes an open connection if `is_dead`.
-    fn redial(&self, is_dead: bool) {
-        if is_dead || !self.channel.is_connected() {
-            self.pool.disconnect(self.channel.peer());
-        }
-    }
+struct PooledLink {
+    channel: Channel,
+    /// Ends a running back-off, so that the next call connects immediately. With `true`, also closes an open connection.
+    redial: Box<dyn Fn(bool) + Send + Sync>,
 }
 
 impl Link {
@@ -277,11 +290,11 @@ impl Link {
         }
         #[cfg(feature = "iroh")]
         if let (true, Some(iroh)) = (mode.serves(Transport::Iroh), &self.iroh) {
-            return Ok(Channel::new(iroh.channel.clone()));
+            return Ok(iroh.channel.clone());
         }
         #[cfg(feature = "grpc")]
         if let (true, Some(grpc)) = (mode.serves(Transport::Grpc), &self.grpc) {
-            return Ok(Channel::new(grpc.channel.clone()));
+            return Ok(grpc.channel.clone());
         }
         Err(Status::unavailable(format!(
             "member {} has no address for mode = {:?}",
@@ -308,15 +321,47 @@ impl Link {
     pub(crate) fn redial(&self, are_dead: bool) {
         #[cfg(feature = "iroh")]
         if let Some(iroh) = &self.iroh {
-            iroh.redial(are_dead);
+            (iroh.redial)(are_dead);
         }
         #[cfg(feature = "grpc")]
         if let Some(grpc) = &self.grpc {
-            grpc.redial(are_dead);
+            (grpc.redial)(are_dead);
         }
         if are_dead {
-            self.closed_connections.fetch_add(1, Ordering::Relaxed);
+            self.end_streams();
         }
+    }
+
+    /// Ends the streams to a member, and closes each connection that none of the `others` uses.
+    #[cfg_attr(
+        not(any(feature = "iroh", feature = "grpc")),
+        allow(unused_variables, reason = "custom channels are not closed")
+    )]
+    pub(crate) fn release<'a>(
+        &self,
+        member: &Member,
+        others: impl Iterator<Item = &'a Member> + Clone,
+    ) {
+        #[cfg(feature = "iroh")]
+        if let Some(iroh) = &self.iroh
+            && others.clone().all(|it| it.iroh != member.iroh)
+        {
+            (iroh.redial)(true);
+        }
+        #[cfg(feature = "grpc")]
+        if let Some(grpc) = &self.grpc
+            && others
+                .clone()
+                .all(|it| it.grpc_peer() != member.grpc_peer())
+        {
+            (grpc.redial)(true);
+        }
+        self.end_streams();
+    }
+
+    /// Makes the open streams of this link end.
+    pub(crate) fn end_streams(&self) {
+        self.closed_connections.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns how many times connections were closed as dead. If the number has grown since a stream was opened, the stream is on a dead

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Context, Result, Status};
+use blixard_rpc::{Channel, Context, Result, Status};
 use blixard_services::raft::{Raft as _, RaftMessage, RaftRequest};
 use futures_core::Stream;
 use tokio::{
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    class::Class,
+    class::{Class, Purpose},
     config::TransportConfig,
     engine::{Ask, Dropped},
     error::SendError,
@@ -71,6 +71,14 @@ impl Peer {
     #[must_use]
     pub fn received_at(&self, class: Class) -> Option<Instant> {
         self.state.received_at(class)
+    }
+
+    /// Returns a channel for other services of the member, on the connection that carries the log in the current mode.
+    ///
+    /// # Errors
+    /// Returns `UNAVAILABLE` if the member has no address for the mode, or if the handle is outdated.
+    pub fn channel(&self) -> Result<Channel> {
+        outbound::channel(&self.shared, &self.state, Purpose::Calls)
     }
 
     /// Requests a vote.
@@ -415,6 +423,9 @@ impl<'a> PendingCall<'a> {
     fn ended(mut self, result: &Result<RaftMessage>) {
         self.ended = true;
         let now = Instant::now();
+        if let Err(status) = result {
+            self.state.log_failure(self.shared, self.class, status);
+        }
         let failure = result.as_ref().err().and_then(failure);
         if failure.is_some() {
             self.state.class(self.class).counts.failed.add(1);

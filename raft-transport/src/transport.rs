@@ -17,7 +17,7 @@ use crate::{
     metrics::{self, PeerStatus},
     network::Network,
     peer::Peer,
-    state::{self, EventSink, Handle, TransportState},
+    state::{self, Common, EventSink, Handle, TransportState},
 };
 
 /// Members of a cluster and the connections to them. An engine sends and receives through this type.
@@ -34,21 +34,42 @@ impl Transport {
     /// Returns `INVALID_ARGUMENT` with the name of the invalid setting.
     pub fn new(config: TransportConfig, network: Network) -> Result<Self> {
         config.check()?;
-        network.check(config.mode)?;
-        state::clean(&config);
-        let shared = TransportState::new(config, network);
-        Ok(Self(Arc::new(Handle(Arc::new(shared)))))
+        let common = Common::new(&config, network);
+        Self::with(config, &common)
     }
 
-    /// Creates the service that receives requests for `engine`. Add the service to the router.
+    /// Creates the transport of a further Raft group, which has its own name, members and mode. Serve the groups with [`Groups`](crate::Groups).
+    ///
+    /// Members with the same address share their connections, so the priorities of the classes apply across the groups. The groups also share
+    /// the settings `redial` and `snapshot.bytes_per_second` of the first transport.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` with the name of the invalid setting.
+    pub fn group(&self, config: TransportConfig) -> Result<Self> {
+        config.check()?;
+        Self::with(config, &self.shared().common)
+    }
+
+    fn with(config: TransportConfig, common: &Arc<Common>) -> Result<Self> {
+        common.pools.network().check(config.mode)?;
+        state::clean(&config);
+        Ok(Self(Arc::new(Handle(TransportState::new(config, common)))))
+    }
+
+    /// Creates the service that receives requests for `engine`. Add the service to the router. A router takes one such service; for
+    /// several groups, use [`Groups`](crate::Groups).
     ///
     /// [Events](Engine::event) are reported to the first engine that is served, as long as that engine exists.
     #[must_use]
     pub fn server<E: Engine>(&self, engine: Arc<E>) -> RaftServer<Inbound<E>> {
+        RaftServer::new(self.inbound(engine))
+    }
+
+    pub(crate) fn inbound<E: Engine>(&self, engine: Arc<E>) -> Inbound<E> {
         let sink: Arc<dyn EventSink> = Arc::<E>::clone(&engine);
         self.shared()
             .set_sink(Arc::downgrade(&sink) as Weak<dyn EventSink>);
-        RaftServer::new(Inbound::new(Arc::clone(self.shared()), engine))
+        Inbound::new(Arc::clone(self.shared()), engine)
     }
 
     /// Returns the id of this member.
@@ -145,7 +166,7 @@ impl Transport {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` and keeps the current mode if the network does not support `mode`.
     pub fn set_mode(&self, mode: Mode) -> Result<()> {
-        self.shared().pools.network().check(mode)?;
+        self.shared().common.pools.network().check(mode)?;
         let changed = self
             .shared()
             .mode
@@ -177,7 +198,7 @@ impl Transport {
             let mut classes = peer.classes.iter();
             classes.any(|it| it.standing == Standing::Down)
         });
-        let network = self.shared().pools.network();
+        let network = self.shared().common.pools.network();
         let down: Vec<String> = down
             .map(|peer| {
                 let state = self.shared().peer(peer.id);
@@ -202,10 +223,10 @@ impl Transport {
     /// Append the text to the output of [`Metrics::render`](blixard_rpc::observe::Metrics::render).
     #[must_use]
     pub fn metrics(&self) -> String {
-        metrics::render(self.shared())
+        metrics::render(&[self.shared()], false)
     }
 
-    fn shared(&self) -> &Arc<TransportState> {
+    pub(crate) fn shared(&self) -> &Arc<TransportState> {
         &self.0.0
     }
 }

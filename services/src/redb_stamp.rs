@@ -83,14 +83,27 @@ pub fn stamp(
 ///
 /// Returns an error if the file cannot be read.
 pub fn owner(database: &Database) -> io::Result<Option<String>> {
+    read(database, FOLDER)
+}
+
+/// Returns whether a file has the first format.
+///
+/// # Errors
+///
+/// Returns an error if the file cannot be read.
+pub fn has_first_format(database: &Database) -> io::Result<bool> {
+    Ok(read(database, VERSION)?.is_none_or(|version| version == "1"))
+}
+
+fn read(database: &Database, key: &str) -> io::Result<Option<String>> {
     let reading = database.begin_read().map_err(io::Error::other)?;
     let table = match reading.open_table(TABLE) {
         Ok(table) => table,
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),
         Err(error) => return Err(io::Error::other(error)),
     };
-    let folder = table.get(FOLDER).map_err(io::Error::other)?;
-    Ok(folder.map(|folder| folder.value().to_owned()))
+    let value = table.get(key).map_err(io::Error::other)?;
+    Ok(value.map(|value| value.value().to_owned()))
 }
 
 /// Removes the owner of a file, so that it belongs to the next data folder that opens it.

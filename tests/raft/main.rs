@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod commands;
 mod killed_store;
 mod tikv;
 mod transport;

@@ -17,7 +17,8 @@ use crate::{config::MemberSettings, replica::Members};
 /// Asks the known members for the others, as long as this node knows no leader.
 ///
 /// All nodes learn new members from the log. A node that was offline when the current leader joined would refuse the log, because it does
-/// not know the key of the leader.
+/// not know the key of the leader. The Raft transport learns such keys itself. A node must also give them a role, and must learn them from
+/// nodes of earlier releases.
 ///
 /// What another member says may be outdated. When this node has the log of the leader, it forgets the nodes that are not members.
 pub struct Introducer {
@@ -107,6 +108,9 @@ impl Introducer {
             .members()
             .iter()
             .any(|it| it.id() == member.id);
+        // The transport learns members by itself, but gives them no role.
+        let is_known = is_known
+            && (self.directory.has_id(member.id) || self.gate.covers(&member.key, Role::Node));
         if is_known && !has_returned || member.id == self.transport.id() {
             return Ok(());
         }

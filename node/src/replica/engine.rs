@@ -15,7 +15,8 @@ use blixard_raft_transport::{
     Class, Inbound, Transport, TransportConfig,
     openraft::{
         Clients, Cluster, Folder, LogStore, MAX_COMMAND_BYTES, MemberInfo, Membership, OpenRaft,
-        StateExport, StateReader, StateStore, StoreOptions, Types, View, compact, open,
+        StateExport, StateReader, StateStore, StoreOptions, Types, View, compact, engine_config,
+        open,
     },
 };
 use blixard_rpc::{Result, Status, runner::Mode};
@@ -88,25 +89,16 @@ impl Replica {
         let folder = Folder::of(&log);
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
-            cluster_name: cluster.clone(),
             // The engine also takes this interval as the time limit for an answer. `lead` sends more heartbeats.
             heartbeat_interval: milliseconds(*election_timeout * 9 / 10),
-            // A leader without a majority stops its heartbeats, which would keep the others from electing a new one.
-            quorum_loss_probe_interval: Some(milliseconds(*election_timeout * 10)),
-            election_timeout_min: milliseconds(*election_timeout),
-            election_timeout_max: milliseconds(*election_timeout * 2),
             // `maintain` enables elections, unless the member would elect itself with old data.
             enable_elect: !folder.is_in_doubt(),
-            enable_pre_vote: Some(true),
             // `compact` builds the snapshots.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            // A restarted leader needs an election. Without one, it would not know which entries it had committed, because this is not synced
-            // to the disk, and would read old values. With an outdated copy of its folder, it would also use log ids again.
-            enable_leader_restore: Some(false),
             // The folder of a member can be replaced by an older copy, which the leader then completes.
             allow_log_reversion: Some(true),
-            ..Config::default()
+            ..engine_config(transport.config())
         };
         let clients = Clients::new(transport.clone()).folder(&folder);
         let raft = Engine::new(

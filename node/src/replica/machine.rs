@@ -50,6 +50,11 @@ impl Machine for Kv {
             Command::Remove { key } => state.remove(key.as_bytes()),
         }
     }
+
+    /// Nodes can go back to earlier releases.
+    fn keeps_first_log_format(&self) -> bool {
+        true
+    }
 }
 
 /// Returns whether a key is reserved for the nodes themselves. Clients of the store can neither read nor write such keys.

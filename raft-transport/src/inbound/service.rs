@@ -82,7 +82,12 @@ impl<E: Engine> Inbound<E> {
         Ok(sender)
     }
 
-    async fn ask(&self, cx: &Context, ask: Ask, request: RaftRequest) -> Result<RaftMessage> {
+    pub(crate) async fn ask(
+        &self,
+        cx: &Context,
+        ask: Ask,
+        request: RaftRequest,
+    ) -> Result<RaftMessage> {
         let sender = self.checked_sender(cx, &request.cluster, request.target)?;
         sender.received(ask.class(), 1, request.payload.len());
         let request = RaftMessage {
@@ -124,7 +129,7 @@ impl<E: Engine> Inbound<E> {
         })
     }
 
-    fn messages(
+    pub(crate) fn messages(
         &self,
         cx: &Context,
         class: Class,
@@ -307,7 +312,10 @@ impl TransportState {
     }
 
     fn refuse(&self, reason: Refused, caller: &Caller, status: Status) -> Status {
-        self.refused.of(reason).add(1);
+        if self.refused.add(reason) {
+            let cluster = &self.config.cluster;
+            tracing::warn!(cluster, caller = %OneLine(&caller), reason = reason.name(), %status, "requests are refused repeatedly");
+        }
         tracing::debug!(caller = %OneLine(&caller), reason = reason.name(), %status, "refused");
         status
     }

@@ -13,6 +13,7 @@ use tokio::{
 use crate::{
     class::Class,
     engine::Engine,
+    platform::spawn,
     state::{IncomingSnapshot, PeerState, ReceivedData, TransportState, lock},
 };
 
@@ -131,7 +132,7 @@ impl<E: Engine> SnapshotCall<E> {
         let snapshot = received.end(end, begin)?;
         let (engine, from) = (Arc::clone(&self.engine), self.sender.id());
         // A separate task completes the installation even if the caller has gone. A later call for the same snapshot receives the response.
-        let mut installing = tokio::spawn(async move {
+        let mut installing = spawn(async move {
             let response = engine.snapshot(from, snapshot).await?;
             received.set_installed(term, response.clone());
             Ok::<_, Status>(response)
@@ -140,6 +141,7 @@ impl<E: Engine> SnapshotCall<E> {
         keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
+                biased;
                 installed = &mut installing => {
                     let response = installed.map_err(|_| {
                         Status::internal("the engine panicked while it installed the snapshot")
@@ -175,10 +177,10 @@ impl<E> Drop for CleanupOnDrop<'_, E> {
         let keep = self.0.shared.config.snapshot.keep_partial;
         let sender = Arc::downgrade(&self.0.sender);
         let upload = Arc::downgrade(&self.0.upload);
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+        if tokio::runtime::Handle::try_current().is_err() {
             return;
-        };
-        runtime.spawn(async move {
+        }
+        spawn(async move {
             sleep(keep).await;
             let (Some(sender), Some(upload)) = (sender.upgrade(), upload.upgrade()) else {
                 return;

@@ -13,14 +13,16 @@ use blixard_services::{
 use bytes::Bytes;
 use futures_util::stream;
 use openraft::{
-    BasicNode, Instant as _, Raft, RaftMetrics, RaftTypeConfig, ServerState,
+    Instant as _, Raft, RaftMetrics, RaftTypeConfig, ServerState,
     async_runtime::watch::WatchReceiver, storage::RaftStateMachine,
 };
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{Class, PeerStatus, Standing, Transport};
 
-use super::{folder::Folder, member_info::MemberInfo};
+use super::{
+    folder::Folder, member_node::MemberNode, observed::Observed, version::StandardMembership,
+};
 
 /// Status of the cluster according to the engine and the transport of this member.
 ///
@@ -30,15 +32,15 @@ where
     C: RaftTypeConfig,
     SM: RaftStateMachine<C>,
 {
-    raft: Raft<C, SM>,
-    transport: Transport,
+    pub(super) raft: Raft<C, SM>,
+    pub(super) transport: Transport,
     key: Bytes,
     folder: Option<Folder>,
 }
 
 impl<C, SM> Cluster<C, SM>
 where
-    C: RaftTypeConfig<NodeId = u64, Term = u64, Node = BasicNode>,
+    C: StandardMembership<Term = u64, Node: MemberNode>,
     SM: RaftStateMachine<C>,
 {
     /// Creates the status source for an engine and its transport.
@@ -74,8 +76,13 @@ where
         self.leader_of(&self.metrics())
     }
 
-    /// Returns the condition of the engine for the health of the node: not serving if the engine has stopped or no leader is known. The reason
-    /// tells whether this member has lost its data folder.
+    /// Returns the condition of the engine for the health of the node. A member does not serve, and names the reason, if:
+    ///
+    /// - its engine has stopped, or it has lost its data folder;
+    /// - it knows no leader, or its leader has no majority;
+    /// - it cannot read an entry;
+    /// - it has not caught up since its start or since an outage, or has needed more than 5 seconds for an entry. That time is at least twice
+    ///   the sum of the engine's shortest election timeout and its heartbeat interval.
     #[must_use]
     pub fn condition(&self) -> Condition {
         let metrics = self.metrics();
@@ -84,8 +91,10 @@ where
                 "the engine has stopped: {error}: restart the node"
             ));
         }
-        if self.leader_of(&metrics).is_some() {
-            return Condition::Serving;
+        if let Some(leader) = self.leader_of(&metrics) {
+            return self
+                .problem(&metrics, leader)
+                .map_or(Condition::Serving, Condition::NotServing);
         }
         if let Some(problem) = self.folder.as_ref().and_then(|it| it.problem(metrics.id)) {
             return Condition::NotServing(problem);
@@ -109,6 +118,44 @@ where
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(error = %OneLine(&error), "the engine failed to shut down");
         }
+    }
+
+    /// Returns the reason why a member that has a leader does not serve.
+    fn problem(&self, metrics: &RaftMetrics<C>, leader: u64) -> Option<String> {
+        let (observed, leads) = (Observed::of(&self.raft), leader == metrics.id);
+        let mut progress = observed.progress();
+        let applied = metrics.last_applied.as_ref().map(|it| it.index);
+        if leads {
+            progress.aim(metrics.last_log_index, applied);
+        } else if let Some(problem) = progress.unreadable(applied) {
+            return Some(problem);
+        } else if !progress.has_majority() {
+            return Some(format!(
+                "the leader, member {leader}, is not known to have a majority: start the other members, and check the network"
+            ));
+        }
+        let entry = progress
+            .overdue(applied, leads)
+            .or_else(|| applied.is_none().then_some(0))?;
+        let mut causes = Vec::from_iter(self.folder.as_ref().and_then(Folder::blocked));
+        let problem = if metrics
+            .local_committed
+            .as_ref()
+            .is_some_and(|it| it.index >= entry)
+        {
+            "the state machine has not applied the committed entries yet"
+        } else if leads {
+            let failures = progress
+                .failures
+                .iter()
+                .filter(|(id, _)| metrics.membership_config.get_node(id).is_some());
+            causes.extend(failures.map(|(id, cause)| format!("member {id}: {cause}")));
+            "a majority has not stored the entries of this leader"
+        } else {
+            "this member is behind, and waits for entries or a snapshot"
+        };
+        causes.insert(0, problem.to_owned());
+        Some(causes.join("; "))
     }
 
     fn metrics(&self) -> RaftMetrics<C> {
@@ -154,7 +201,7 @@ where
 
 impl<C, SM> ClusterSource for Cluster<C, SM>
 where
-    C: RaftTypeConfig<NodeId = u64, Term = u64, Node = BasicNode>,
+    C: StandardMembership<Term = u64, Node: MemberNode>,
     SM: RaftStateMachine<C>,
 {
     fn cluster(&self) -> Result<ClusterResponse> {
@@ -162,13 +209,13 @@ where
         let leader = self.leader_of(&metrics);
         let (known, peers) = (self.transport.members(), self.transport.status());
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
-        let member = |(id, node): (&u64, &BasicNode)| {
+        let member = |(id, node): (&u64, &C::Node)| {
             let key = known.iter().find(|it| it.id() == *id);
             let key = key.and_then(|it| it.keys.first());
             let peer = peers.iter().find(|it| it.id == *id);
             ClusterMember {
                 id: *id,
-                address: MemberInfo::from(node).address().to_owned(),
+                address: node.info().address().to_owned(),
                 key: if *id == metrics.id {
                     self.key.clone()
                 } else {
@@ -237,6 +284,7 @@ where
         let state = (self.raft.metrics(), checks);
         Streaming::new(stream::unfold(state, |(mut metrics, mut checks)| async {
             tokio::select! {
+                biased;
                 changed = metrics.changed() => changed.ok()?,
                 _ = checks.tick() => {}
             }

@@ -15,9 +15,11 @@ pub(super) fn encode(term: u64, message: &impl Encode) -> Result<RaftMessage> {
 }
 
 pub(super) fn decode<T: Decode>(message: &RaftMessage) -> Result<T> {
-    T::from_bytes(&message.payload).map_err(|error| {
-        Status::invalid_argument(format!(
-            "not a message of this engine, or one of another version: {error}"
-        ))
-    })
+    T::from_bytes(&message.payload).map_err(malformed)
+}
+
+pub(super) fn malformed(error: impl std::fmt::Display) -> Status {
+    Status::invalid_argument(format!(
+        "not a message of this engine, or one of another version: {error}"
+    ))
 }

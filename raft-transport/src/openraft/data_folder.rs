@@ -18,6 +18,7 @@ use super::{
     applied::stored_progress,
     disk::{DatabaseFile, Mark, Origin, Space},
     format::{Part, engine},
+    log_entry::SECOND_FORMAT,
     log_writer::{LOG, MEMBER, META, ORIGIN, PURGED, STORE, TRANSACTIONS, VOTE},
     snapshot_file::{SnapshotFile, sync_folder_of},
     state::{broken, existing_table},
@@ -55,10 +56,10 @@ pub(super) struct Identity {
 
 impl Identity {
     /// Creates the identity of a folder whose databases are kept in memory.
-    pub(super) fn in_memory() -> Self {
+    pub(super) fn in_memory(member: Option<(String, u64)>) -> Self {
         Self {
             store: StoreId::new(),
-            member: None,
+            member,
             transactions: 0,
             origin: None,
             is_copy: false,
@@ -92,10 +93,15 @@ impl DataFolder {
         let log_file = DatabaseFile::open(&log_path, log_found != Found::Complete, space)?;
         let log = remedy.database(&log_path, log_file.clone(), cache_bytes)?;
         // Checked first, because another format may have another content.
-        redb_stamp::stamp(&log, &log_path, FORMAT, None)?;
+        let format = if redb_stamp::has_first_format(&log)? {
+            FORMAT
+        } else {
+            SECOND_FORMAT
+        };
+        redb_stamp::stamp(&log, &log_path, format, None)?;
         let identity = remedy.checked(&log_path, || identify(&log, &log_path, folder, member))?;
         let owner = identity.store.to_string();
-        redb_stamp::stamp(&log, &log_path, FORMAT, Some(&owner))?;
+        redb_stamp::stamp(&log, &log_path, format, Some(&owner))?;
         let (purged, is_used) = remedy.checked(&log_path, || read_log(&log))?;
 
         let state_found = Found::at(&state_path)?;
@@ -408,7 +414,7 @@ fn catch<T>(work: impl FnOnce() -> T) -> Result<T, DatabaseError> {
     })
 }
 
-/// Format of `log.redb` and `state.redb`.
+/// First format of `log.redb` and `state.redb`.
 const FORMAT: Format = Format {
     version: 1,
     release: "0.1.0",

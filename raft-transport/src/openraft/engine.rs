@@ -2,6 +2,7 @@
 //! and requests for a data folder that this member has lost.
 
 use std::{
+    any::{Any, type_name},
     fmt, io,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -10,22 +11,30 @@ use std::{
 use blixard_rpc::{Result, Status, Streaming, status::OneLine};
 use futures_util::StreamExt;
 use openraft::{
-    Raft, RaftTypeConfig,
+    Instant as _, Raft, RaftTypeConfig,
     async_runtime::watch::WatchReceiver,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
     storage::{RaftStateMachine, Snapshot},
-    type_config::alias::{SnapshotMetaOf, VoteOf},
+    type_config::alias::VoteOf,
     vote::{RaftLeaderId, RaftVote},
 };
 
-use crate::{Ask, Engine, Event, MemberId, RaftMessage, ReceivedSnapshot, Standing};
+use crate::{
+    Ask, Engine, Event, MemberId, RaftMessage, ReceivedSnapshot, Standing,
+    platform::{spawn, spawn_blocking},
+};
 
 use super::{
     codec::{decode, encode},
-    folder::{Electorate, Folder, store_of},
+    folder::{Electorate, Folder},
     format::{Decode, Encode},
+    framed::{Unreadable, read_entries, read_snapshot},
+    observed::{Leading, Observed},
+    snapshot_data::SnapshotData,
     snapshot_file::SnapshotFile,
-    with_store::{Ballot, WithStore},
+    state_store,
+    version::{HeartbeatResponse, authorize_transfer, from_append, from_heartbeat},
+    with_store::{Ballot, Noted, Notes, WithStore},
 };
 
 /// Receiver of requests for openraft. Serve it with [`Transport::server`](crate::Transport::server).
@@ -43,7 +52,7 @@ where
 impl<C, SM> OpenRaft<C, SM>
 where
     C: RaftTypeConfig<NodeId = u64>,
-    SM: RaftStateMachine<C, SnapshotData = SnapshotFile>,
+    SM: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     /// Creates a receiver without an engine.
     #[must_use]
@@ -64,6 +73,7 @@ where
     pub fn set(&self, raft: Raft<C, SM>) {
         if let Some(folder) = &self.folder {
             let metrics = raft.server_metrics();
+            let store_of = folder.store_finder();
             let voters = move || {
                 let metrics = metrics.borrow_watched();
                 let membership = &metrics.membership_config;
@@ -77,7 +87,24 @@ where
                 voters: Box::new(voters),
                 patience,
             });
+            if !folder.may_campaign(*raft.node_id(), raft.voter_ids()) {
+                raft.runtime_config().elect(false);
+            }
         }
+        let (observed, metrics, config) = (Observed::of(&raft), raft.data_metrics(), raft.config());
+        // The note in a heartbeat describes the heartbeat before it.
+        let window = config
+            .election_timeout_min
+            .saturating_add(config.heartbeat_interval);
+        observed.progress().window = Duration::from_millis(window.saturating_mul(2));
+        let _ = observed.leading.set(Box::new(move || {
+            let now = metrics.borrow_watched();
+            Leading {
+                age: now.last_quorum_acked.map(|it| it.elapsed()),
+                last: now.last_log.as_ref().map(|it| it.index),
+                applied: now.last_applied.as_ref().map(|it| it.index),
+            }
+        }));
         let _ = self.raft.set(raft);
     }
 
@@ -88,8 +115,12 @@ where
     }
 
     /// Decodes a request, and checks that it is meant for the data folder of this member.
-    fn open<T: Decode>(&self, message: &RaftMessage) -> Result<T> {
-        let WithStore { message, store } = decode(message)?;
+    fn open<T: Decode>(&self, message: &RaftMessage) -> Result<(T, Option<Notes>)> {
+        let Noted(request, notes) = decode(message)?;
+        Ok((self.check_store(request)?, notes))
+    }
+
+    fn check_store<T>(&self, WithStore { message, store }: WithStore<T>) -> Result<T> {
         if let Some(folder) = &self.folder {
             folder.check(*self.raft()?.node_id(), store)?;
         }
@@ -107,12 +138,33 @@ where
 
     /// Encodes a response, which states the data folder of this member.
     fn seal(&self, message: impl Encode) -> Result<RaftMessage> {
-        encode(0, &self.with_store(message))
+        encode(0, &Noted(self.with_store(message), Some(Notes::default())))
     }
 
     fn with_store<T>(&self, message: T) -> WithStore<T> {
         let store = self.folder.as_ref().map(Folder::id);
         WithStore { message, store }
+    }
+
+    /// Decodes and checks an append request. If an entry cannot be read, returns the entries before it, and the error for the leader.
+    async fn open_entries(
+        &self,
+        from: MemberId,
+        message: &RaftMessage,
+    ) -> Result<(AppendEntriesRequest<C>, Option<Status>)> {
+        let raft = self.raft()?;
+        let applied = applied(raft);
+        let (request, unreadable) = read_entries::<C>(&message.payload, applied)?;
+        let request = self.check_store(request)?;
+        self.check_leader(from, &request.vote).await?;
+        let observed = Observed::of(raft);
+        let refusal = unreadable.map(|it| observed.cannot_read(*raft.node_id(), message.term, it));
+        let mut progress = observed.progress();
+        progress.committed(request.leader_commit.as_ref().map(|it| it.index), applied);
+        if !request.entries.is_empty() {
+            progress.has_read(message.term);
+        }
+        Ok((request, refusal.map(Status::failed_precondition)))
     }
 
     /// Answers each append request. The response stream ends after the first rejected or invalid request, or when the engine stops.
@@ -129,29 +181,25 @@ where
         // A leader that has no entries to send keeps its stream open. Ending the requests also ends the task of the engine that reads them.
         let mut metrics = raft.server_metrics();
         let engine_stopped = async move { while metrics.changed().await.is_ok() {} };
-        let requests = requests
-            .take_until(Box::pin(engine_stopped))
-            .then(move |message| {
-                let receiver = receiver.clone();
-                async move {
-                    let request: AppendEntriesRequest<C> = receiver.open(&message?)?;
-                    receiver.check_leader(from, &request.vote).await?;
-                    Ok(request)
+        let requests = requests.take_until(Box::pin(engine_stopped));
+        let requests = futures_util::stream::unfold(
+            (requests, receiver, first_error),
+            move |(mut requests, receiver, error)| async move {
+                if error.get().is_some() {
+                    return None;
                 }
-            })
-            .scan((), move |(), request: Result<_>| {
-                let request = match request {
-                    Ok(request) => Some(request),
-                    Err(status) => {
-                        let _ = first_error.set(status);
-                        None
-                    }
-                };
-                std::future::ready(request)
-            });
+                let message = requests.next().await?;
+                let opened = async { receiver.open_entries(from, &message?).await }.await;
+                let (request, refusal) = opened.map_err(|status| error.set(status)).ok()?;
+                if let Some(status) = refusal {
+                    let _ = error.set(status);
+                }
+                Some((request, (requests, receiver, error)))
+            },
+        );
         let answers = raft
             .stream_append(requests)
-            .map(move |answer| responder.seal(answer.map_err(stopped)?));
+            .map(move |answer| responder.seal(from_append(answer.map_err(stopped)?)));
         let end = futures_util::stream::once(async move { stream_error.get().cloned() })
             .filter_map(|stream_error| std::future::ready(stream_error.map(Err)));
         Ok(Streaming::new(answers.chain(end)))
@@ -161,13 +209,14 @@ where
 impl<C, SM> Engine for OpenRaft<C, SM>
 where
     C: RaftTypeConfig<NodeId = u64>,
-    SM: RaftStateMachine<C, SnapshotData = SnapshotFile>,
+    SM: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     async fn ask(&self, from: MemberId, ask: Ask, message: RaftMessage) -> Result<RaftMessage> {
         let raft = self.raft()?;
         match ask {
             Ask::Vote | Ask::PreVote => {
-                let request: VoteRequest<C> = self.open(&message)?;
+                let (mut request, notes) = self.open::<VoteRequest<C>>(&message)?;
+                authorize_transfer(&mut request, &raft.server_metrics().borrow_watched().vote);
                 check::<C>(from, &request.vote)?;
                 let is_in_doubt = self.folder.as_ref().is_some_and(Folder::is_in_doubt);
                 let is_permitted = match &self.folder {
@@ -182,24 +231,45 @@ where
                 let mut answer = answer.map_err(stopped)?;
                 answer.vote_granted &= is_permitted;
                 let answer = self.with_store(answer);
+                let observed = Observed::of(raft);
+                let roster = observed
+                    .roster
+                    .get()
+                    .filter(|_| notes.is_some_and(|it| it.wants_roster));
+                let notes = Notes {
+                    roster: roster.map(|it| it()).unwrap_or_default(),
+                    ..Notes::default()
+                };
                 encode(
                     0,
-                    &Ballot {
-                        answer,
-                        is_in_doubt,
-                    },
+                    &Noted(
+                        Ballot {
+                            answer,
+                            is_in_doubt,
+                        },
+                        Some(notes),
+                    ),
                 )
             }
             Ask::TransferLeader => {
-                let request: TransferLeaderRequest<C> = self.open(&message)?;
+                let (request, _) = self.open::<TransferLeaderRequest<C>>(&message)?;
                 check::<C>(from, request.from_leader())?;
                 let answer = raft.handle_transfer_leader(request).await;
                 self.seal(answer.map_err(stopped)?)
             }
             Ask::Heartbeat => {
-                let request: AppendEntriesRequest<C> = self.open(&message)?;
-                self.check_leader(from, &request.vote).await?;
-                self.seal(raft.append_entries(request).await.map_err(stopped)?)
+                let (request, refusal) = self.open_entries(from, &message).await?;
+                refusal.map_or(Ok(()), Err)?;
+                // Leaders of earlier releases do not tell whether they have a majority.
+                let (_, notes) = self.open::<AppendEntriesRequest<C>>(&message)?;
+                if let Some(age) = notes.map_or(Some(0), |it| it.majority_age_ms) {
+                    Observed::of(raft)
+                        .progress()
+                        .confirm(Duration::from_millis(age));
+                }
+                self.seal(from_heartbeat(
+                    raft.append_entries(request).await.map_err(stopped)?,
+                ))
             }
         }
     }
@@ -213,15 +283,25 @@ where
     }
 
     async fn snapshot(&self, from: MemberId, received: ReceivedSnapshot) -> Result<RaftMessage> {
-        let head = RaftMessage::new(received.term(), received.payload().clone());
-        let (vote, meta): (VoteOf<C>, SnapshotMetaOf<C>) = self.open(&head)?;
+        let raft = self.raft()?;
+        let head = read_snapshot::<C>(received.payload()).inspect_err(|status| {
+            let unreadable = Unreadable {
+                index: applied(raft).map_or(0, |it| it + 1),
+                cause: status.message().to_owned(),
+            };
+            Observed::of(raft).cannot_read(*raft.node_id(), received.term(), unreadable);
+        });
+        let (vote, meta) = self.check_store(head?)?;
         self.check_leader(from, &vote).await?;
         let path = received.path().to_owned();
         // The snapshot is verified here, because the engine stops permanently if it finds damaged data during the installation.
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = spawn_blocking(move || {
             let snapshot = SnapshotFile::open(path)?;
-            snapshot.verify()?;
-            io::Result::Ok(snapshot)
+            // The snapshots of other state machines can have any content.
+            if type_name::<SM>().starts_with(state_store::MODULE) || snapshot.has_our_format()? {
+                snapshot.verify()?;
+            }
+            SM::SnapshotData::from_file(snapshot)
         });
         let opened = opened.await.map_err(io::Error::other).flatten();
         let snapshot = opened.map_err(|error| {
@@ -234,7 +314,6 @@ where
             entries: Vec::new(),
             leader_commit: None,
         };
-        let raft = self.raft()?;
         let answer = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
@@ -244,10 +323,14 @@ where
         // The engine answers at once if it knows the entries of the snapshot to be committed, even
         // if they are not on this disk yet. It answers an append request only after they are.
         let flushed = raft.append_entries(barrier).await.map_err(stopped)?;
-        if let AppendEntriesResponse::HigherVote(vote) = flushed {
+        if let HeartbeatResponse::HigherVote(vote) = from_heartbeat(flushed) {
             answer.vote = vote;
         }
         self.seal(answer)
+    }
+
+    fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        Some(Observed::of(self.raft.get()?))
     }
 
     fn event(&self, event: Event) {
@@ -258,9 +341,9 @@ where
             ..
         } = event
             && let Some(raft) = self.raft.get().cloned()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && tokio::runtime::Handle::try_current().is_ok()
         {
-            runtime.spawn(async move {
+            spawn(async move {
                 let _ = raft.trigger().reset_backoff([peer]).await;
             });
         }
@@ -319,6 +402,16 @@ fn check<C: RaftTypeConfig<NodeId = u64>>(from: MemberId, vote: &VoteOf<C>) -> R
     Err(Status::permission_denied(format!(
         "member {from} has sent a request in the name of member {says}"
     )))
+}
+
+fn applied<C: RaftTypeConfig, SM: RaftStateMachine<C>>(raft: &Raft<C, SM>) -> Option<u64> {
+    Some(
+        raft.data_metrics()
+            .borrow_watched()
+            .last_applied
+            .as_ref()?
+            .index,
+    )
 }
 
 fn stopped(error: impl fmt::Display) -> Status {

@@ -7,7 +7,7 @@ use std::{
     future::Future,
     io,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use blixard_rpc::{Result, Status, observe::LogLimiter, status::OneLine};
@@ -19,22 +19,23 @@ use openraft::{
     type_config::alias::{LeaderIdOf, VoteOf},
     vote::{RaftLeaderId, RaftVote},
 };
+use tokio::time::Instant;
 
-use crate::{MemberId, RaftMessage, SendError};
+use crate::{MemberId, RaftMessage, SendError, platform::spawn};
 
 use super::{
     codec::{decode, encode},
     disk::Space,
     inquiry::{inquiry, is_inquiry, lease_inquiry},
     log_store::LogStore,
-    member_info::MemberInfo,
+    member_node::MemberNode,
     store_id::StoreId,
     with_store::{Ballot, WithStore},
 };
 
 /// Data folder of this member. It protects the cluster from a member that has lost data. Clones share the same state.
 ///
-/// Pass it to [`OpenRaft::folder`](super::OpenRaft::folder), [`Clients::folder`](super::Clients::folder),
+/// [`start`](super::start()) sets it up. Otherwise, pass it to [`OpenRaft::folder`](super::OpenRaft::folder), [`Clients::folder`](super::Clients::folder),
 /// [`Cluster::folder`](super::Cluster::folder) and [`Membership::folder`](super::Membership::folder).
 ///
 /// - A **lost** folder does not vote. The membership contains the id of each member's folder, and each request of the engine states the id
@@ -53,9 +54,6 @@ use super::{
 /// If the folder [is in doubt](Self::is_in_doubt), disable `enable_elect` in the engine's
 /// configuration, so that the third rule holds from the first tick of the engine.
 /// [`Membership::maintain`](super::Membership::maintain) enables elections when they are safe.
-///
-/// Disable `enable_leader_restore` in the engine's configuration. Otherwise, a restarted leader continues without an election. It would then
-/// read old values at first, and reuse log ids if its folder is an outdated copy.
 #[derive(Clone)]
 pub struct Folder(Arc<FolderState>);
 
@@ -73,6 +71,7 @@ struct FolderState {
     addressed_at: Mutex<Option<Instant>>,
     ask: OnceLock<AskMember>,
     electorate: OnceLock<Electorate>,
+    store_of: Arc<OnceLock<StoreOf>>,
     lost_line: LogLimiter<60>,
     doubt_line: LogLimiter<60>,
 }
@@ -81,6 +80,7 @@ struct FolderState {
 // one of them leaves no field half changed.
 impl std::panic::RefUnwindSafe for FolderState {}
 
+type StoreOf = fn(&dyn Any) -> Option<StoreId>;
 type Confirm = BoxFuture<'static, io::Result<()>>;
 
 /// Sends a pre-vote request to a member, and waits for the response for at most this time.
@@ -146,6 +146,7 @@ impl Folder {
             addressed_at: Mutex::default(),
             ask: OnceLock::new(),
             electorate: OnceLock::new(),
+            store_of: Arc::default(),
             lost_line: LogLimiter::new(),
             doubt_line: LogLimiter::new(),
         }))
@@ -166,6 +167,22 @@ impl Folder {
     /// Sets the function that reaches other members. Later calls have no effect.
     pub(super) fn set_ask(&self, ask: AskMember) {
         let _ = self.0.ask.set(ask);
+    }
+
+    /// Sets the engine's type for nodes, which is [`BasicNode`] by default. The network accepts any type, and so cannot read a node itself.
+    pub(super) fn set_node_type<N: MemberNode>(&self) {
+        let _ = self.0.store_of.set(store_of::<N>);
+    }
+
+    /// Returns a function that finds the data folder in a node.
+    pub(super) fn store_finder(&self) -> impl Fn(&dyn Any) -> Option<StoreId> + use<> {
+        let set = Arc::clone(&self.0.store_of);
+        move |node| set.get().copied().unwrap_or(store_of::<BasicNode>)(node)
+    }
+
+    /// Returns the reason if the disk is full or hangs.
+    pub(super) fn blocked(&self) -> Option<String> {
+        self.0.space.get()?.blocked()
     }
 
     /// Sets the voters. Later calls have no effect.
@@ -287,7 +304,7 @@ impl Folder {
         // On a slow network, the leader cancels its heartbeat before the voters have answered. The
         // task then completes the check for the next heartbeat.
         let (folder, asked) = (self.clone(), vote.clone());
-        let _ = tokio::spawn(async move {
+        let _ = spawn(async move {
             if folder.is_newest::<C>(&asked).await {
                 *lock(&folder.0.followed) = Some(Box::new(asked.leader_id().clone()));
             }
@@ -415,9 +432,9 @@ impl fmt::Debug for Folder {
     }
 }
 
-/// Returns the data folder in the engine's information about a member, which must be a [`BasicNode`] to contain it.
-pub(super) fn store_of(node: &dyn Any) -> Option<StoreId> {
-    MemberInfo::from(node.downcast_ref::<BasicNode>()?).store()
+/// Returns the data folder in the engine's information about a member, if that has the type `N`.
+pub(super) fn store_of<N: MemberNode>(node: &dyn Any) -> Option<StoreId> {
+    node.downcast_ref::<N>()?.info().store()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

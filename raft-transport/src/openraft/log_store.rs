@@ -3,32 +3,35 @@
 //! Operations take effect in memory immediately. The writer thread executes them on the disk in the same order.
 
 use std::{
+    any::Any,
     fmt::{self, Debug},
     io,
     ops::{Bound, Range, RangeBounds},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc,
     },
-    thread,
 };
 
+use blixard_rpc::status::OneLine;
 use openraft::{
     RaftTypeConfig,
     entry::RaftEntry,
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
     type_config::alias::{LogIdOf, VoteOf},
-    vote::RaftVote,
+    vote::{RaftLeaderId as _, RaftVote},
 };
 use redb::{Database, ReadableDatabase, ReadableTable};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 use tokio::sync::{Semaphore, oneshot};
+
+use crate::{platform::spawn_blocking, state::lock};
 
 use super::{
     data_folder::{Identity, read},
     disk::{Mark, Space},
-    format::{EntryPart, Part},
+    format::{Part, entry::Encoding},
+    log_entry::{self, Refused},
     log_tail::{SharedTail, Tail},
     log_writer::{self, COMMITTED, LOG, META, Op, PURGED, VOTE},
     state::{broken, existing_table},
@@ -43,6 +46,8 @@ pub struct LogStore<C: RaftTypeConfig> {
     identity: Identity,
     is_copy: Arc<AtomicBool>,
     space: Space,
+    encoding: Encoding,
+    pub(super) refused: Refused<LogIdOf<C>>,
     writer: Arc<Writer<C>>,
     reader: LogReader<C>,
 }
@@ -63,32 +68,33 @@ where
         mark: Option<Mark>,
         space: &Space,
         force: bool,
+        encoding: Encoding,
     ) -> io::Result<Self> {
         let database = Arc::new(database);
         let mut tail = read_tail::<C>(&database)?;
-        if identity.is_copy
-            && let Some(vote) = &mut tail.vote
+        if let Some(vote) = &mut tail.vote
+            && (identity.is_copy || identity.member.is_none() || is_own::<C>(&identity, vote))
         {
-            // A former leader would continue to lead without an election, and use log ids again that are missing in an outdated copy.
+            // With `enable_leader_restore`, a former leader would continue without an election. It would return old values, because the commit
+            // index is not synced, and would use log ids again that it had sent but not stored.
             *vote = VoteOf::<C>::from_leader_id(vote.leader_id().clone(), false);
         }
         let tail = SharedTail::new(tail);
-        let (ops, receiver) = mpsc::channel();
-        let thread = log_writer::spawn(
+        let ops = log_writer::spawn(
             Arc::clone(&database),
             mark.filter(|_| force),
             tail.clone(),
             force,
-            receiver,
         )?;
         Ok(Self {
             is_copy: Arc::new(AtomicBool::new(identity.is_copy)),
             identity,
             space: space.clone(),
+            encoding,
+            refused: Refused::default(),
             writer: Arc::new(Writer {
                 space: space.clone(),
-                ops: Some(ops),
-                thread: Some(thread),
+                ops,
                 room: Arc::new(Semaphore::new(MAX_UNWRITTEN_KIB as usize)),
             }),
             reader: LogReader { database, tail },
@@ -151,7 +157,7 @@ where
     /// Returns the size of the entries after an index.
     pub(super) async fn bytes_after(&self, index: u64) -> io::Result<u64> {
         let database = Arc::clone(&self.reader.database);
-        let counted = tokio::task::spawn_blocking(move || {
+        let counted = spawn_blocking(move || {
             let reading = database.begin_read().map_err(broken)?;
             let Some(log) = existing_table(&reading, LOG)? else {
                 return Ok(0);
@@ -169,8 +175,23 @@ where
     }
 
     fn submit(&self, op: Op<C>) -> io::Result<()> {
-        let ops = self.writer.ops.as_ref().ok_or_else(writer_stopped)?;
-        ops.send(op).map_err(|_| writer_stopped())
+        self.writer
+            .ops
+            .send(op)
+            .then_some(())
+            .ok_or_else(writer_stopped)
+    }
+
+    /// Returns the entry that the log stores for `entry`, and its bytes. Only the leader can refuse a command.
+    fn encode_entry(&self, entry: &C::Entry, leads: bool) -> Result<(C::Entry, Vec<u8>), String> {
+        if !leads {
+            return log_entry::encode::<C>(entry, self.encoding);
+        }
+        log_entry::encode_new::<C>(entry, self.encoding).or_else(|cause| {
+            tracing::error!(entry = entry.index(), cause = %OneLine(&cause), "refused a command: `Cluster::write` tells the caller why");
+            lock(&self.refused).insert(entry.log_id());
+            log_entry::encode::<C>(&C::Entry::new_blank(entry.log_id()), self.encoding)
+        })
     }
 
     async fn submit_and_wait(
@@ -228,8 +249,12 @@ where
         let mut encoded = Vec::new();
         let mut kept = Vec::new();
         let mut bytes = 0;
+        let vote = self.reader.tail.lock().vote.clone();
+        let leads = vote.is_some_and(|it| it.is_committed() && is_own::<C>(&self.identity, &it));
         for entry in entries {
-            let encoding = encode(&EntryPart::<C, _>::new(&entry))?;
+            let unfit =
+                |cause| broken(format!("entry {} cannot be stored: {cause}", entry.index()));
+            let (entry, encoding) = self.encode_entry(&entry, leads).map_err(unfit)?;
             bytes += encoding.len();
             kept.push((entry, encoding.len()));
             encoded.push((kept[kept.len() - 1].0.index(), encoding));
@@ -301,7 +326,7 @@ where
         let database = Arc::clone(&self.database);
         let on_disk = lookup.on_disk;
         let (mut entries, cut) =
-            tokio::task::spawn_blocking(move || read_disk::<C>(&database, on_disk, limit_bytes))
+            spawn_blocking(move || read_disk::<C>(&database, on_disk, limit_bytes))
                 .await
                 .map_err(broken)??;
         // If the limit or a truncation has cut the result from the disk short, the entries from memory would follow a gap.
@@ -327,6 +352,8 @@ impl<C: RaftTypeConfig> Clone for LogStore<C> {
             identity: self.identity.clone(),
             is_copy: Arc::clone(&self.is_copy),
             space: self.space.clone(),
+            encoding: self.encoding,
+            refused: Arc::clone(&self.refused),
             writer: Arc::clone(&self.writer),
             reader: self.reader.clone(),
         }
@@ -361,22 +388,25 @@ impl<C: RaftTypeConfig> Debug for LogReader<C> {
 /// Sender of operations. Dropping it stops the writer thread.
 struct Writer<C: RaftTypeConfig> {
     space: Space,
-    ops: Option<mpsc::Sender<Op<C>>>,
-    thread: Option<thread::JoinHandle<()>>,
+    ops: log_writer::Handle<C>,
     /// Limit for unwritten entries, in KiB.
     room: Arc<Semaphore>,
 }
 
 impl<C: RaftTypeConfig> Drop for Writer<C> {
     fn drop(&mut self) {
-        drop(self.ops.take());
         // The thread would wait forever if the disk stays full.
         self.space.close();
-        if let Some(thread) = self.thread.take() {
-            // The thread panics only if redb does, and no caller is left to receive the error.
-            let _ = thread.join();
-        }
     }
+}
+
+/// Returns whether a vote is known to be for the member that owns the folder.
+fn is_own<C: RaftTypeConfig>(identity: &Identity, vote: &VoteOf<C>) -> bool {
+    let candidate: &dyn Any = vote.leader_id().node_id();
+    identity
+        .member
+        .as_ref()
+        .is_some_and(|(_, id)| candidate.downcast_ref() == Some(id))
 }
 
 fn read_tail<C: RaftTypeConfig>(database: &Database) -> io::Result<Tail<C>> {
@@ -389,9 +419,9 @@ fn read_tail<C: RaftTypeConfig>(database: &Database) -> io::Result<Tail<C>> {
     }
     let mut last = purged.clone();
     if let Some(log) = existing_table(&transaction, LOG)?
-        && let Some((_, bytes)) = log.last().map_err(broken)?
+        && let Some((index, bytes)) = log.last().map_err(broken)?
     {
-        last = Some(decode_entry::<C>(bytes.value())?.log_id());
+        last = Some(log_entry::decode::<C>(index.value(), bytes.value())?.log_id());
     }
     Ok(Tail::new(vote, committed, purged, last))
 }
@@ -409,13 +439,13 @@ fn read_disk<C: RaftTypeConfig>(
     let mut entries = Vec::new();
     let mut remaining = limit_bytes;
     for item in log.range(range).map_err(broken)? {
-        let (_, bytes) = item.map_err(broken)?;
+        let (index, bytes) = item.map_err(broken)?;
         let bytes = bytes.value();
         if !entries.is_empty() && bytes.len() > remaining {
             return Ok((entries, true));
         }
         remaining = remaining.saturating_sub(bytes.len());
-        entries.push(decode_entry::<C>(bytes)?);
+        entries.push(log_entry::decode::<C>(index.value(), bytes)?);
     }
     Ok((entries, false))
 }
@@ -436,14 +466,6 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
 
 fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
     postcard::to_stdvec(value).map_err(broken)
-}
-
-fn decode_entry<C: RaftTypeConfig>(bytes: &[u8]) -> io::Result<C::Entry> {
-    Ok(decode::<EntryPart<C, C::Entry>>(bytes)?.0)
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    postcard::from_bytes(bytes).map_err(broken)
 }
 
 fn writer_stopped() -> io::Error {

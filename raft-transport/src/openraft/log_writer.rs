@@ -5,14 +5,19 @@
 
 use std::{
     io,
-    sync::{Arc, mpsc},
+    sync::{Arc, Mutex, mpsc},
     thread,
 };
 
 use blixard_rpc::status::OneLine;
 use openraft::{RaftTypeConfig, storage::IOFlushed};
 use redb::{Database, ReadableTable, TableDefinition, WriteTransaction};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
+
+use crate::{
+    platform::{self, Program},
+    state::lock,
+};
 
 use super::{disk::Mark, log_tail::SharedTail, state::broken};
 
@@ -53,18 +58,76 @@ pub(super) fn spawn<C: RaftTypeConfig>(
     mark: Option<Mark>,
     tail: SharedTail<C>,
     force: bool,
-    ops: mpsc::Receiver<Op<C>>,
-) -> io::Result<thread::JoinHandle<()>> {
-    let writer = Writer {
+) -> io::Result<Handle<C>> {
+    let (sender, ops) = mpsc::channel();
+    let mut writer = Writer {
         database,
         mark,
         tail,
         force,
         committed: None,
+        ops,
+        broken: None,
     };
-    thread::Builder::new()
-        .name("raft-log".to_owned())
-        .spawn(move || writer.run(&ops))
+    let Some(program) = Program::current() else {
+        let thread = thread::Builder::new()
+            .name("raft-log".to_owned())
+            .spawn(move || writer.run())?;
+        return Ok(Handle(Some((sender, Runner::Thread(thread)))));
+    };
+    let (writer, wake) = (Arc::new(Mutex::new(writer)), Arc::new(Notify::new()));
+    let (shared, woken) = (Arc::downgrade(&writer), Arc::clone(&wake));
+    platform::spawn(async move {
+        loop {
+            woken.notified().await;
+            platform::disk_delay().await;
+            let Some(writer) = shared.upgrade() else {
+                return;
+            };
+            let mut writer = lock(&writer);
+            while let Ok(first) = writer.ops.try_recv() {
+                writer.execute(first);
+            }
+        }
+    });
+    Ok(Handle(Some((
+        sender,
+        Runner::Simulated(program, writer, wake),
+    ))))
+}
+
+/// Passes operations to the writer. Dropping the handle writes the remaining ones.
+pub(super) struct Handle<C: RaftTypeConfig>(Option<(mpsc::Sender<Op<C>>, Runner<C>)>);
+
+enum Runner<C: RaftTypeConfig> {
+    Thread(thread::JoinHandle<()>),
+    /// A task of the simulated host runs the writer when it is notified.
+    Simulated(Program, Arc<Mutex<Writer<C>>>, Arc<Notify>),
+}
+
+impl<C: RaftTypeConfig> Handle<C> {
+    /// Returns `false` if the writer has stopped.
+    pub(super) fn send(&self, op: Op<C>) -> bool {
+        if let Some((_, Runner::Simulated(.., wake))) = &self.0 {
+            wake.notify_one();
+        }
+        self.0.as_ref().is_some_and(|(ops, _)| ops.send(op).is_ok())
+    }
+}
+
+impl<C: RaftTypeConfig> Drop for Handle<C> {
+    fn drop(&mut self) {
+        // The writer ends when the sender is gone.
+        match self.0.take().map(|(_, runner)| runner) {
+            // The thread panics only if redb does, and no caller is left to receive the error.
+            Some(Runner::Thread(thread)) => drop(thread.join()),
+            Some(Runner::Simulated(program, writer, wake)) if !program.has_crashed() => {
+                lock(&writer).run();
+                wake.notify_one();
+            }
+            _ => {}
+        }
+    }
 }
 
 struct Writer<C: RaftTypeConfig> {
@@ -74,6 +137,9 @@ struct Writer<C: RaftTypeConfig> {
     tail: SharedTail<C>,
     force: bool,
     committed: Option<Option<Vec<u8>>>,
+    ops: mpsc::Receiver<Op<C>>,
+    /// After a failed write, the content of the disk is unknown. The writer then refuses all operations.
+    broken: Option<String>,
 }
 
 /// Recipient of the result of an operation, which is sent after the transaction is on the disk.
@@ -83,59 +149,62 @@ enum Waiter<C: RaftTypeConfig> {
 }
 
 impl<C: RaftTypeConfig> Writer<C> {
-    fn run(mut self, ops: &mpsc::Receiver<Op<C>>) {
-        // After a failed write, the content of the disk is unknown. The writer then refuses all operations.
-        let mut broken: Option<String> = None;
-        while let Ok(first) = ops.recv() {
-            let mut batch = vec![first];
-            let mut bytes = batch[0].len_bytes();
-            while bytes < BATCH_BYTES && batch.len() < BATCH_OPS {
-                let Ok(op) = ops.try_recv() else { break };
-                bytes += op.len_bytes();
-                batch.push(op);
-            }
-            let mut waiters = Vec::with_capacity(batch.len());
-            let written = match &broken {
-                Some(reason) => {
-                    waiters.extend(batch.into_iter().filter_map(Op::into_waiter));
-                    Err(reason.clone())
-                }
-                None => self
-                    .write(batch, &mut waiters)
-                    .map_err(|error| format!("the log cannot be written: {error}")),
-            };
-            match &written {
-                Ok(Some(flushed)) => self.tail.lock().flushed(*flushed),
-                Ok(None) => {}
-                Err(reason) => {
-                    if broken.is_none() {
-                        tracing::error!(reason, "the log of the member has failed");
-                    }
-                    broken = Some(reason.clone());
-                }
-            }
-            for waiter in waiters {
-                let result = written
-                    .as_ref()
-                    .map(|_| ())
-                    .map_err(|reason| io::Error::other(reason.clone()));
-                match waiter {
-                    Waiter::Append(done, room) => {
-                        done.io_completed(result);
-                        drop(room);
-                    }
-                    Waiter::Other(done) => {
-                        let _ = done.send(result);
-                    }
-                }
-            }
+    fn run(&mut self) {
+        while let Ok(first) = self.ops.recv() {
+            self.execute(first);
         }
         // A committed log id that no operation has followed is written when the log is closed.
-        if broken.is_none()
+        if self.broken.is_none()
             && self.committed.is_some()
             && let Err(error) = self.commit(Vec::new())
         {
             tracing::warn!(error = %OneLine(&error), "the committed log id was not written when the log was closed");
+        }
+    }
+
+    /// Executes an operation together with those that wait behind it.
+    fn execute(&mut self, first: Op<C>) {
+        let mut batch = vec![first];
+        let mut bytes = batch[0].len_bytes();
+        while bytes < BATCH_BYTES && batch.len() < BATCH_OPS {
+            let Ok(op) = self.ops.try_recv() else { break };
+            bytes += op.len_bytes();
+            batch.push(op);
+        }
+        let mut waiters = Vec::with_capacity(batch.len());
+        let written = match &self.broken {
+            Some(reason) => {
+                waiters.extend(batch.into_iter().filter_map(Op::into_waiter));
+                Err(reason.clone())
+            }
+            None => self
+                .write(batch, &mut waiters)
+                .map_err(|error| format!("the log cannot be written: {error}")),
+        };
+        match &written {
+            Ok(Some(flushed)) => self.tail.lock().flushed(*flushed),
+            Ok(None) => {}
+            Err(reason) => {
+                if self.broken.is_none() {
+                    tracing::error!(reason, "the log of the member has failed");
+                }
+                self.broken = Some(reason.clone());
+            }
+        }
+        for waiter in waiters {
+            let result = written
+                .as_ref()
+                .map(|_| ())
+                .map_err(|reason| io::Error::other(reason.clone()));
+            match waiter {
+                Waiter::Append(done, room) => {
+                    done.io_completed(result);
+                    drop(room);
+                }
+                Waiter::Other(done) => {
+                    let _ = done.send(result);
+                }
+            }
         }
     }
 

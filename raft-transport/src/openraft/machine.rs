@@ -7,10 +7,10 @@ use std::{
     marker::PhantomData,
 };
 
-use openraft::{EntryPayload, RaftTypeConfig, impls, vote::RaftLeaderId};
+use openraft::{RaftTypeConfig, impls, vote::RaftLeaderId};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::state::State;
+use super::{state::State, version::Payload};
 use crate::MAX_PAYLOAD_BYTES;
 
 /// Maximum size of an encoded [`Command`](Machine::Command), in bytes.
@@ -39,10 +39,10 @@ pub const MAX_COMMAND_BYTES: usize = MAX_PAYLOAD_BYTES - 4096;
 /// }
 /// ```
 pub trait Machine: Send + Sync + 'static {
-    /// Command of a client, at most [`MAX_COMMAND_BYTES`] long in its postcard encoding.
+    /// Command of a client: a serde type or a `#[message]`, at most [`MAX_COMMAND_BYTES`] long.
     ///
-    /// Refuse larger commands before passing them to `client_write`. The engine would add the command to its log, but could not send it, or
-    /// any later entry, to the other members.
+    /// Commands are stored with the names of their fields and variants, so later versions can add some. Write them with
+    /// [`Cluster::write`](super::Cluster::write), which refuses a command that could not be replicated.
     type Command: Clone + Debug + Display + Serialize + DeserializeOwned + Send + Sync + 'static;
     /// Response to a command. The default value is the response to entries without a command: the first entry of a leader, and membership
     /// changes.
@@ -54,6 +54,13 @@ pub trait Machine: Send + Sync + 'static {
     ///
     /// Returns the errors of `state`. An error stops this member. To reject a command, return an [`Answer`](Self::Answer) instead.
     fn apply(&self, state: &mut State<'_>, command: Self::Command) -> io::Result<Self::Answer>;
+
+    /// Returns whether the log keeps the format of release 0.1.1, so that a member can go back to that release. The default is `false`.
+    ///
+    /// That format identifies fields and variants by their position. Commands must then not change, except for new variants at the end.
+    fn keeps_first_log_format(&self) -> bool {
+        false
+    }
 }
 
 /// Type configuration of openraft for a [`Machine`]. Members have numeric ids, a term has one leader, and a node contains its address.
@@ -67,9 +74,16 @@ impl<M: Machine> RaftTypeConfig for Types<M> {
     type Term = u64;
     type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<M::Command, u64, impls::BasicNode>;
+    type Payload = Payload<M::Command>;
+    #[cfg(not(feature = "openraft"))]
+    type Membership = openraft::Membership<u64, impls::BasicNode>;
+    #[cfg(not(feature = "openraft"))]
+    type MembershipEdit = openraft::ChangeMembers<u64, impls::BasicNode>;
     type Entry = impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
-    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    #[cfg(feature = "testing")]
+    type AsyncRuntime = super::runtime::Runtime;
+    #[cfg(not(feature = "testing"))]
+    type AsyncRuntime = impls::TokioRuntime;
     type Responder<T>
         = impls::ProgressResponder<Self, T>
     where

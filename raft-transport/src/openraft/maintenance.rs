@@ -1,39 +1,40 @@
 //! [`Membership::maintain`]: keeps a member in line with the replicated membership.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use blixard_rpc::status::OneLine;
 use futures_util::future::{join, join_all};
 use openraft::{
-    BasicNode, ChangeMembers, Precondition, RaftMetrics, RaftTypeConfig, ServerState,
+    ChangeMembers, Precondition, RaftMetrics, ServerState,
     async_runtime::watch::WatchReceiver,
     storage::RaftStateMachine,
     vote::{RaftLeaderId, RaftVote},
 };
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use crate::{Member, MemberId, Transport};
 
 use super::{
     folder::Folder,
     member_info::MemberInfo,
+    member_node::MemberNode,
     membership::{Membership, committed},
+    roster::{Roster, exchange},
+    version::StandardMembership,
     with_store::WithStore,
 };
 
 impl<C, SM> Membership<C, SM>
 where
-    C: RaftTypeConfig<NodeId = u64, Node = BasicNode>,
+    C: StandardMembership<Node: MemberNode>,
     SM: RaftStateMachine<C>,
 {
     /// Keeps this member in line with the replicated membership, until the engine stops. Call this function once for each engine, in a task
     /// of its own.
     ///
     /// - The transport learns the members whose [`MemberInfo`] has the field `key`, and forgets them when they are removed. It keeps the
-    ///   members that it knows now, for example from a configuration file.
+    ///   members that it knows now, for example from a configuration file, and the addresses that the information lacks.
+    /// - A member without a leader asks the others for members that have joined while it was away.
     /// - The leader adds the missing ids of data folders to the membership.
     /// - A member whose data folder is in doubt does not elect itself as the only voter, and gets
     ///   all its rights back when it has caught up.
@@ -43,7 +44,12 @@ where
     /// Dropping the future stops the maintenance. The engine continues.
     pub async fn maintain(self) {
         let is_sure = !self.folder.as_ref().is_some_and(Folder::is_in_doubt);
-        join(self.end_doubt(), self.follow(is_sure.then_some(true))).await;
+        let (heard, roster) = watch::channel(Roster::new());
+        tokio::select! {
+            biased;
+            _ = join(self.end_doubt(), self.follow(is_sure.then_some(true), roster)) => {}
+            () = exchange(&self.raft, &self.transport, &heard) => {}
+        }
     }
 
     /// Waits until this member has an entry that the leader has committed in its own term, and thus all entries that were committed before.
@@ -74,10 +80,12 @@ where
     }
 
     /// `may_elect` is `None` if the application may have disabled elections because of a doubt.
-    async fn follow(&self, mut may_elect: Option<bool>) {
+    async fn follow(&self, mut may_elect: Option<bool>, mut heard: watch::Receiver<Roster>) {
         let mut changes = self.raft.server_metrics();
         let mut redirected = self.redirected.subscribe();
         let mut members = FollowedMembers::new(&self.transport);
+        let mut wakes = heard.clone();
+        let mut recorded = Roster::new();
         loop {
             let metrics = self.metrics();
             let voters = metrics.membership_config.voter_ids();
@@ -92,21 +100,34 @@ where
             // While this member is behind, the membership may contain old addresses and keys.
             let is_current = metrics.cluster_committed.is_none()
                 || metrics.local_committed >= metrics.cluster_committed;
-            if is_current {
-                let nodes = metrics.membership_config.nodes();
-                members.update(
-                    &self.transport,
-                    nodes.map(|(id, node)| (*id, self.redirected(*id, node.into()))),
-                );
+            let is_forgotten = heard.has_changed().unwrap_or_default() && heard.borrow().is_empty();
+            if is_current || is_forgotten {
+                // A leader that removes itself leads until the change is committed.
+                let nodes = metrics
+                    .committed_membership_config
+                    .nodes()
+                    .chain(metrics.membership_config.nodes());
+                recorded = nodes.map(|(id, node)| (*id, node.info())).collect();
             }
+            let all = recorded
+                .clone()
+                .into_iter()
+                .chain(heard.borrow_and_update().clone());
+            members.update(
+                &self.transport,
+                all.map(|(id, info)| (id, self.redirected(id, info)))
+                    .collect(),
+            );
             let is_complete = match &self.folder {
                 Some(folder) => self.add_missing_stores(folder, &metrics).await,
                 None => true,
             };
             let changed = if is_current && is_complete && may_campaign {
                 tokio::select! {
+                    biased;
                     changed = changes.changed() => changed,
                     _ = redirected.changed() => Ok(()),
+                    _ = wakes.changed() => Ok(()),
                 }
             } else {
                 timeout(RETRY, changes.changed()).await.unwrap_or(Ok(()))
@@ -120,7 +141,7 @@ where
     /// Returns whether the membership names the data folder of this member, or none.
     fn is_named(&self, metrics: &RaftMetrics<C>) -> bool {
         let own = metrics.membership_config.get_node(&metrics.id);
-        let store = own.and_then(|node| MemberInfo::from(node).store());
+        let store = own.and_then(|node| node.info().store());
         let folder = self.folder.as_ref();
         store.is_none_or(|store| folder.is_none_or(|folder| folder.id() == store))
     }
@@ -141,7 +162,9 @@ where
         let membership = &metrics.membership_config;
         let nodes = membership
             .nodes()
-            .map(|(id, node)| (*id, MemberInfo::from(node)));
+ // The application's type for nodes may have no place for the id.
+ .filter(|(_, node)| (*node).clone().with_info(node.info().with_store(folder.id())).info().store().is_some())
+            .map(|(id, node)| (*id, node.info()));
         let missing: Vec<(MemberId, MemberInfo)> =
             nodes.filter(|(_, info)| info.store().is_none()).collect();
         if metrics.state != ServerState::Leader || missing.is_empty() {
@@ -166,8 +189,9 @@ where
             Some((id, info.with_store(store.filter(|_| has_all)?)))
         });
         let found = join_all(found).await.into_iter().flatten();
-        let nodes: BTreeMap<MemberId, BasicNode> =
-            found.map(|(id, info)| (id, info.into())).collect();
+        let nodes: BTreeMap<MemberId, C::Node> = found
+            .filter_map(|(id, info)| Some((id, membership.get_node(&id)?.clone().with_info(info))))
+            .collect();
         if !nodes.is_empty() {
             let members: Vec<MemberId> = nodes.keys().copied().collect();
             let unchanged = Precondition::LastMembershipLogId {
@@ -192,7 +216,14 @@ where
 struct FollowedMembers {
     /// Members that the transport knew before.
     configured: BTreeMap<MemberId, Member>,
-    learnt: BTreeSet<MemberId>,
+    learnt: BTreeMap<MemberId, Learnt>,
+}
+
+struct Learnt {
+    /// What the application has told the transport about the member.
+    given: Option<Member>,
+    /// The recorded member, completed by `given`.
+    set: Member,
 }
 
 impl FollowedMembers {
@@ -200,35 +231,33 @@ impl FollowedMembers {
         let configured = transport.members().into_iter();
         Self {
             configured: configured.map(|member| (member.id(), member)).collect(),
-            learnt: BTreeSet::new(),
+            learnt: BTreeMap::new(),
         }
     }
 
     /// Adds, updates and removes members. Unchanged members keep their connections.
-    fn update(
-        &mut self,
-        transport: &Transport,
-        members: impl Iterator<Item = (MemberId, MemberInfo)>,
-    ) {
-        let mut learnt = BTreeSet::new();
+    fn update(&mut self, transport: &Transport, members: Roster) {
+        let mut learnt = BTreeMap::new();
         for (id, info) in members {
-            let member = info.member(id);
-            let set = member.and_then(|member| {
-                member.map_or(Ok(false), |member| {
-                    transport.set_member(member).map(|()| true)
-                })
-            });
-            match set {
-                Ok(true) => {
-                    learnt.insert(id);
+            let current = transport.shared().peer(id).map(|it| it.member.clone());
+            let given = match self.learnt.get(&id) {
+                Some(before) if current.as_ref() == Some(&before.set) => before.given.clone(),
+                _ => current,
+            };
+            let Some(member) = info.member(id).transpose() else {
+                continue;
+            };
+            let member = member.map(|it| given.iter().fold(it, Member::completed_by));
+            match member.and_then(|it| transport.set_member(it.clone()).map(|()| it)) {
+                Ok(set) => {
+                    learnt.insert(id, Learnt { given, set });
                 }
-                Ok(false) => {}
                 Err(error) => {
                     tracing::warn!(member = id, error = %OneLine(&error), "the addresses of a member cannot be used")
                 }
             }
         }
-        for id in self.learnt.difference(&learnt) {
+        for id in self.learnt.keys().filter(|id| !learnt.contains_key(id)) {
             match self.configured.get(id) {
                 Some(member) => {
                     // The identity was accepted before.

@@ -2,8 +2,11 @@
 
 use std::{collections::BTreeMap, fmt};
 
+#[cfg(feature = "iroh")]
+use blixard_rpc::transport::iroh::{EndpointAddr, EndpointId, IrohPeer};
 use blixard_rpc::{Result, Status, call::KeyId};
 use openraft::BasicNode;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Member, MemberId};
 
@@ -13,6 +16,16 @@ use super::store_id::StoreId;
 ///
 /// A [`BasicNode`] contains a single text. It starts with an address for people, and continues with named fields in the form of a URL:
 /// `10.0.0.2:7000?grpc=https://node-2:50051&store=..`. Earlier releases, and programs that store only an address, ignore the fields.
+///
+/// The transport uses these fields. All others belong to the application.
+///
+/// | field | content |
+/// |---|---|
+/// | `key` | the Ed25519 key of the member, in hexadecimal digits; not needed if `iroh` contains it |
+/// | `iroh` | tickets, the key, IP addresses with a port, or URLs of relays, separated by commas |
+/// | `grpc` | a gRPC address, as `blixard_rpc::connect` takes it |
+/// | `tls` | the SHA-256 hash of the key in the member's certificate, if that is not `key` |
+/// | `store` | the id of the member's data folder |
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberInfo {
     address: String,
@@ -61,9 +74,58 @@ impl MemberInfo {
         self.with_field(STORE, store.to_string())
     }
 
-    pub(super) fn without_store(mut self) -> Self {
-        self.fields.remove(STORE);
+    /// Adds the fields of `known` that this information lacks, except for those in `except`.
+    pub(super) fn inheriting(mut self, known: &Self, except: &[&str]) -> Self {
+        for (name, value) in known
+            .fields
+            .iter()
+            .filter(|(name, _)| !except.contains(&name.as_str()))
+        {
+            self.fields
+                .entry(name.clone())
+                .or_insert_with(|| value.clone());
+        }
         self
+    }
+
+    /// Returns the fields that the transport needs to reach the member.
+    pub(super) fn for_transport(mut self) -> Self {
+        self.address.clear();
+        self.fields
+            .retain(|name, _| name != STORE && NAMES.contains(&name.as_str()));
+        self
+    }
+
+    /// Returns the key of the member, from the field `key` or from a ticket.
+    pub(super) fn key(&self) -> Option<String> {
+        let key = self.field(KEY).map(str::to_lowercase);
+        #[cfg(feature = "iroh")]
+        let key = key.or_else(|| {
+            parts(self.field(IROH)?)
+                .find_map(|it| Some(it.parse::<IrohPeer>().ok()?.id().to_string()))
+        });
+        key
+    }
+
+    pub(super) fn parse(text: &str) -> Self {
+        let fields = text.split_once('?').and_then(|(address, fields)| {
+            let fields = fields.split('&').map(|field| field.split_once('='));
+            let fields = fields.map(|field| {
+                field.map(|(name, value)| (unescaped(&name.replace("%3D", "=")), unescaped(value)))
+            });
+            Some((address, fields.collect::<Option<BTreeMap<_, _>>>()?))
+        });
+        match fields {
+            // The address of an application can contain a query of its own.
+            Some((address, mut fields)) if NAMES.iter().any(|name| fields.contains_key(*name)) => {
+                fields.retain(|name, value| name != STORE || !value.is_empty());
+                let address = fields
+                    .remove(QUERY)
+                    .map_or_else(|| address.to_owned(), |query| format!("{address}?{query}"));
+                Self { address, fields }
+            }
+            _ => Self::new(text),
+        }
     }
 
     /// Returns the identity and the addresses of the member for the transport, if the information contains a key.
@@ -71,7 +133,7 @@ impl MemberInfo {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` if the key or an address cannot be parsed.
     pub(super) fn member(&self, id: MemberId) -> Result<Option<Member>> {
-        let Some(key) = self.field(KEY) else {
+        let Some(key) = self.key() else {
             return Ok(None);
         };
         let invalid = |name: &str| {
@@ -80,15 +142,19 @@ impl MemberInfo {
                 self.field(name).unwrap_or_default()
             ))
         };
-        let key = parse_key(key).ok_or_else(|| invalid(KEY))?;
+        let key = parse_key(&key).ok_or_else(|| invalid(KEY))?;
         let member = Member::new(id).key(key);
         #[cfg(feature = "iroh")]
         let member = match self.field(IROH) {
             Some(address) => {
-                use blixard_rpc::transport::iroh::{EndpointAddr, EndpointId};
                 let key = EndpointId::from_bytes(&key).map_err(|_| invalid(KEY))?;
-                let address = address.parse().map_err(|_| invalid(IROH))?;
-                member.iroh(EndpointAddr::new(key).with_ip_addr(address))
+                let address = parts(address).try_fold(EndpointAddr::new(key), with_part).ok_or_else(|| {
+                    Status::invalid_argument(format!(
+                        "{}; allowed are a ticket with the member's key, the key, an IP address with a port, and the URL of a relay",
+                        invalid(IROH).message()
+                    ))
+                })?;
+                member.iroh(address)
             }
             None => member,
         };
@@ -114,22 +180,19 @@ impl MemberInfo {
 
 impl From<&BasicNode> for MemberInfo {
     fn from(node: &BasicNode) -> Self {
-        let fields = node.addr.split_once('?').and_then(|(address, fields)| {
-            let fields = fields.split('&').map(|field| field.split_once('='));
-            let fields =
-                fields.map(|field| field.map(|(name, value)| (name.to_owned(), unescaped(value))));
-            Some((address, fields.collect::<Option<BTreeMap<_, _>>>()?))
-        });
-        match fields {
-            // The address of an application can contain a query of its own.
-            Some((address, fields)) if NAMES.iter().any(|name| fields.contains_key(*name)) => {
-                Self {
-                    address: address.to_owned(),
-                    fields,
-                }
-            }
-            _ => Self::new(&node.addr),
-        }
+        Self::parse(&node.addr)
+    }
+}
+
+impl Serialize for MemberInfo {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for MemberInfo {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        String::deserialize(input).map(|text| Self::parse(&text))
     }
 }
 
@@ -141,14 +204,55 @@ impl From<MemberInfo> for BasicNode {
 
 impl fmt::Display for MemberInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.address)?;
+        if self.fields.is_empty() {
+            return f.write_str(&self.address);
+        }
+        let split = self.address.split_once('?');
+        f.write_str(split.map_or(&self.address, |it| it.0))?;
+        // Without a field of the transport, the text would be read as an address with a query.
+        let mark = NAMES
+            .iter()
+            .all(|name| self.field(name).is_none())
+            .then_some((STORE, ""));
+        let fields = self
+            .fields
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
         let mut separator = '?';
-        for (name, value) in &self.fields {
-            write!(f, "{separator}{name}={}", escaped(value))?;
+        for (name, value) in fields.chain(mark).chain(split.map(|it| (QUERY, it.1))) {
+            write!(
+                f,
+                "{separator}{}={}",
+                escaped(name).replace('=', "%3D"),
+                escaped(value)
+            )?;
             separator = '&';
         }
         Ok(())
     }
+}
+
+#[cfg(feature = "iroh")]
+fn parts(list: &str) -> impl Iterator<Item = &str> {
+    list.split([',', '\n'])
+        .map(str::trim)
+        .filter(|it| !it.is_empty())
+}
+
+/// Adds a part of the field `iroh` to an address.
+#[cfg(feature = "iroh")]
+fn with_part(address: EndpointAddr, part: &str) -> Option<EndpointAddr> {
+    if let Ok(socket) = part.parse() {
+        return Some(address.with_ip_addr(socket));
+    }
+    if part.starts_with("https://") || part.starts_with("http://") {
+        return Some(address.with_relay_url(part.parse().ok()?));
+    }
+    let peer = part
+        .parse::<IrohPeer>()
+        .ok()
+        .filter(|it| it.id() == address.id)?;
+    Some(address.with_addrs(peer.address().addrs.iter().cloned()))
 }
 
 /// Escapes the characters that separate fields.
@@ -169,11 +273,13 @@ fn parse_key(text: &str) -> Option<[u8; 32]> {
 }
 
 const STORE: &str = "store";
+/// Name under which the query of the address is written.
+const QUERY: &str = "?";
 /// Names of the fields that the transport uses. A text with one of them contains fields.
-const NAMES: [&str; 5] = [STORE, KEY, "iroh", "grpc", TLS];
+pub(super) const NAMES: [&str; 5] = [STORE, KEY, "iroh", "grpc", TLS];
 /// Ed25519 key of the member, in hexadecimal digits.
 const KEY: &str = "key";
-/// Socket address for iroh.
+/// Addresses for iroh.
 #[cfg(feature = "iroh")]
 const IROH: &str = "iroh";
 /// URL for gRPC.

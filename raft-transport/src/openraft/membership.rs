@@ -5,13 +5,13 @@ use std::{
     fmt,
     future::Future,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use blixard_rpc::{Code, Result, Status, status::OneLine};
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use openraft::{
-    BasicNode, ChangeMembers, Instant as _, Raft, RaftMetrics, RaftTypeConfig, ServerState,
+    ChangeMembers, Instant as _, Raft, RaftMetrics, RaftTypeConfig, ServerState,
     async_runtime::watch::WatchReceiver,
     errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
     raft::{ClientWriteResponse, VoteResponse},
@@ -20,17 +20,19 @@ use openraft::{
 };
 use tokio::{
     sync::{Mutex, MutexGuard, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
-use crate::{MemberId, SendError, Transport};
+use crate::{Member, MemberId, SendError, Transport};
 
 use super::{
     codec::{decode, encode},
     folder::Folder,
     inquiry::inquiry,
-    member_info::MemberInfo,
+    member_info::{MemberInfo, NAMES},
+    member_node::MemberNode,
     store_id::StoreId,
+    version::StandardMembership,
     with_store::WithStore,
 };
 
@@ -68,7 +70,7 @@ pub struct MemberStanding {
 
 impl<C, SM> Membership<C, SM>
 where
-    C: RaftTypeConfig<NodeId = u64, Node = BasicNode>,
+    C: StandardMembership<Node: MemberNode>,
     SM: RaftStateMachine<C>,
 {
     /// Creates the membership of an engine and its transport.
@@ -86,6 +88,7 @@ where
     /// Sets the data folder of this member, so that its id becomes part of the membership.
     #[must_use]
     pub fn folder(mut self, folder: &Folder) -> Self {
+        folder.set_node_type::<C::Node>();
         self.folder = Some(folder.clone());
         self
     }
@@ -98,7 +101,7 @@ where
         let members = metrics.membership_config.nodes();
         let members = members.map(|(id, node)| {
             let standing = MemberStanding {
-                info: MemberInfo::from(node),
+                info: node.info(),
                 is_voter: voters.contains(id),
                 is_leader: metrics.current_leader == Some(*id),
             };
@@ -113,11 +116,31 @@ where
     /// leader adds later.
     ///
     /// # Errors
-    /// Returns `FAILED_PRECONDITION` if one of the members already belongs to a cluster, and `INVALID_ARGUMENT` if this member is missing.
+    /// Returns `FAILED_PRECONDITION` if one of the members already belongs to a cluster, and `INVALID_ARGUMENT` if this member is missing
+    /// or the addresses of a member that the transport does not know are invalid.
     pub async fn form(&self, members: BTreeMap<MemberId, MemberInfo>) -> Result<()> {
+        let nodes = members
+            .into_iter()
+            .map(|(id, info)| (id, C::Node::default().with_info(info)));
+        self.form_nodes(nodes.collect()).await
+    }
+
+    /// Same as [`form`](Self::form), with the application's own [type for nodes](MemberNode).
+    ///
+    /// # Errors
+    /// Returns the errors of [`form`](Self::form).
+    pub async fn form_nodes(&self, nodes: BTreeMap<MemberId, C::Node>) -> Result<()> {
         let _turn = self.turn().await?;
         let me = self.transport.id();
-        let members = members.into_iter().map(|(id, info)| async move {
+        for (id, node) in nodes
+            .iter()
+            .filter(|(id, _)| **id != me && self.transport.peer(**id).is_none())
+        {
+            // Only the recorded addresses lead to this member.
+            node.info().member(*id)?;
+        }
+        let members = nodes.iter().map(|(&id, node)| async move {
+            let info = node.info();
             if id == me {
                 return Ok((id, self.own(info)));
             }
@@ -142,8 +165,9 @@ where
         });
         let members: Result<BTreeMap<_, _>> = join_all(members).await.into_iter().collect();
         let members = members?.into_iter();
-        let nodes: BTreeMap<MemberId, BasicNode> =
-            members.map(|(id, info)| (id, info.into())).collect();
+        let nodes: BTreeMap<MemberId, C::Node> = members
+            .map(|(id, info)| (id, nodes[&id].clone().with_info(info)))
+            .collect();
         if !nodes.contains_key(&me) {
             return Err(Status::invalid_argument(format!(
                 "member {me} can only form a cluster that it belongs to"
@@ -170,11 +194,20 @@ where
     /// - `UNAVAILABLE` if the new member or a majority of the voters does not answer
     /// - `FAILED_PRECONDITION` if this member is not the leader
     pub async fn add(&self, id: MemberId, info: MemberInfo) -> Result<()> {
+        self.add_node(id, C::Node::default().with_info(info)).await
+    }
+
+    /// Same as [`add`](Self::add), with the application's own [type for nodes](MemberNode).
+    ///
+    /// # Errors
+    /// Returns the errors of [`add`](Self::add).
+    pub async fn add_node(&self, id: MemberId, node: C::Node) -> Result<()> {
+        let info = node.info();
         let _turn = self.turn().await?;
         let metrics = self.leading()?;
         check_unique(&metrics, id, &info)?;
         let known = metrics.membership_config.get_node(&id);
-        let known = known.map(MemberInfo::from);
+        let known = known.map(MemberNode::info);
         check_same(id, known.as_ref(), &info)?;
         if is_settled_voter(&metrics, id) {
             return Ok(());
@@ -185,7 +218,7 @@ where
         if known.is_none() {
             self.check_history(id).await?;
         }
-        self.admit(id, info).await
+        self.admit(id, node.with_info(info)).await
     }
 
     /// Removes a member. Its data stays on its disk.
@@ -202,7 +235,7 @@ where
     /// Replaces a member that has lost its data: removes it, and adds the member that now runs under its id.
     ///
     /// Information without the fields `key`, `iroh` and `grpc` means that the member runs where it did before. The operation has no effect if
-    /// the member still has its data folder.
+    /// the member still has its data folder. The application's fields stay, unless `info` sets them.
     ///
     /// # Errors
     /// Returns the errors of [`add`](Self::add) and [`remove`](Self::remove).
@@ -216,16 +249,17 @@ where
         }
         check_unique(&metrics, id, &info)?;
         let known = metrics.membership_config.get_node(&id);
-        let known = known.map(MemberInfo::from);
+        let node = known.cloned().unwrap_or_default();
+        let known = known.map(MemberNode::info);
         let has_moved = ["key", "iroh", "grpc"]
             .into_iter()
             .any(|it| info.field(it).is_some());
         let info = match &known {
-            Some(known) if !has_moved => match info.store() {
-                Some(store) => known.clone().with_store(store),
-                None => known.clone().without_store(),
-            },
-            _ => info,
+            Some(known) if has_moved => info.inheriting(known, &NAMES),
+            Some(known) => MemberInfo::new(known.address())
+                .inheriting(&info, &[])
+                .inheriting(known, &["store"]),
+            None => info,
         };
         self.check_majority(voters(&metrics)).await?;
         // The new member must be reachable before the old one is removed.
@@ -237,31 +271,35 @@ where
         } else if is_settled_voter(&metrics, id) {
             return Ok(());
         }
-        self.admit(id, info).await
+        self.admit(id, node.with_info(info)).await
     }
 
-    /// Changes the addresses of a member. Its key and its data folder stay, so no other node can answer for it.
+    /// Changes the addresses of a member. Its key and its data folder stay, so no other node can answer for it. The application's
+    /// fields stay, unless `info` sets them.
     ///
     /// # Errors
     /// - `NOT_FOUND` if there is no such member, and `ALREADY_EXISTS` if it has another key
+    /// - `INVALID_ARGUMENT` if an address is invalid
     /// - `FAILED_PRECONDITION` if this member is not the leader
     pub async fn relocate(&self, id: MemberId, mut info: MemberInfo) -> Result<()> {
         let _turn = self.turn().await?;
-        let known = self
-            .leading()?
-            .membership_config
-            .get_node(&id)
-            .map(MemberInfo::from);
-        let known = known.ok_or_else(|| Status::not_found(format!("there is no member {id}")))?;
+        let node = self.leading()?.membership_config.get_node(&id).cloned();
+        let node = node.ok_or_else(|| Status::not_found(format!("there is no member {id}")))?;
+        let known = node.info();
         check_same(id, Some(&known), &info)?;
-        for name in ["key", "store", "tls"] {
-            if let Some(value) = known.field(name) {
+        for (name, value) in [("key", known.key().as_deref()), ("tls", known.field("tls"))] {
+            if let Some(value) = value {
                 info = info.with_field(name, value);
             }
         }
-        self.change(ChangeMembers::SetNodes([(id, info.into())].into()), true)
-            .await
-            .map(drop)
+        let info = info.inheriting(&known, &["iroh", "grpc"]);
+        info.member(id)?;
+        self.change(
+            ChangeMembers::SetNodes([(id, node.with_info(info))].into()),
+            true,
+        )
+        .await
+        .map(drop)
     }
 
     /// Makes this member call another one at the addresses in `to`.
@@ -285,6 +323,9 @@ where
                 .iter()
                 .all(|it| from.field(it) == recorded.field(it))
         {
+            if let Some(key) = recorded.key() {
+                recorded = recorded.with_field("key", key);
+            }
             for name in ["iroh", "grpc"] {
                 if let Some(address) = to.field(name) {
                     recorded = recorded.with_field(name, address);
@@ -422,7 +463,8 @@ where
         };
         let previous = self.transport.members().into_iter();
         let previous = previous.filter(|it| it.id() == id).last();
-        self.transport.set_member(member)?;
+        self.transport
+            .set_member(previous.iter().fold(member, Member::completed_by))?;
         let met = self.meet(id, info).await;
         if met.is_err() {
             match previous {
@@ -486,8 +528,8 @@ where
     }
 
     /// Adds a member as a learner, waits until it has caught up, and lets it vote.
-    async fn admit(&self, id: MemberId, info: MemberInfo) -> Result<()> {
-        let node = [(id, BasicNode::from(info))].into();
+    async fn admit(&self, id: MemberId, node: C::Node) -> Result<()> {
+        let node = [(id, node)].into();
         let added = self.change(ChangeMembers::AddNodes(node), true).await?;
         self.caught_up(id, added.log_id).await?;
         self.change(ChangeMembers::AddVoterIds([id].into()), true)
@@ -526,7 +568,7 @@ where
     /// Changes the membership, and waits until the change is committed.
     async fn change(
         &self,
-        change: ChangeMembers<MemberId, BasicNode>,
+        change: ChangeMembers<MemberId, C::Node>,
         retain: bool,
     ) -> Result<ClientWriteResponse<C>> {
         committed(self.raft.change_membership(change, retain)).await
@@ -648,19 +690,16 @@ where
 /// Checks that no other member has the key or the data folder.
 fn check_unique<C>(metrics: &RaftMetrics<C>, id: MemberId, info: &MemberInfo) -> Result<()>
 where
-    C: RaftTypeConfig<NodeId = u64, Node = BasicNode>,
+    C: StandardMembership<Node: MemberNode>,
 {
     let mut others = metrics
         .membership_config
         .nodes()
         .filter(|(other, _)| **other != id);
     let duplicate = others.find_map(|(other, node)| {
-        let other_info = MemberInfo::from(node);
-        let mut names = [("key", "key"), ("store", "data folder")].into_iter();
-        let shared = names.find(|(name, _)| {
-            info.field(name).is_some() && info.field(name) == other_info.field(name)
-        })?;
-        Some((*other, shared.1))
+        let mut pairs = identity(info).into_iter().zip(identity(&node.info()));
+        let ((what, _), _) = pairs.find(|(new, other)| new.1.is_some() && new == other)?;
+        Some((*other, what))
     });
     duplicate.map_or(Ok(()), |(other, what)| {
         Err(Status::already_exists(format!(
@@ -671,17 +710,24 @@ where
 
 /// Checks that the information about a new member does not contradict a known member of the same id.
 fn check_same(id: MemberId, known: Option<&MemberInfo>, info: &MemberInfo) -> Result<()> {
-    let differs = |name: &&str| {
-        let values = known.and_then(|known| known.field(name).zip(info.field(name)));
-        values.is_some_and(|(known, new)| known != new)
-    };
-    let difference = ["key", "store"].iter().find(|name| differs(name));
-    difference.map_or(Ok(()), |name| {
+    let mut pairs = identity(info)
+        .into_iter()
+        .zip(known.into_iter().flat_map(identity));
+    let difference =
+        pairs.find(|(new, known)| new.1.is_some() && known.1.is_some() && new != known);
+    difference.map_or(Ok(()), |((what, _), _)| {
         Err(Status::already_exists(format!(
-            "member {id} exists with another {}: choose an unused id, or replace the member if it is lost",
-            if *name == "key" { "key" } else { "data folder" }
+            "member {id} exists with another {what}: choose an unused id, or replace the member if it is lost"
         )))
     })
+}
+
+/// Returns the values that identify a member, with their names for people.
+fn identity(info: &MemberInfo) -> [(&'static str, Option<String>); 2] {
+    [
+        ("key", info.key()),
+        ("data folder", info.field("store").map(str::to_owned)),
+    ]
 }
 
 fn with_store(info: MemberInfo, store: Option<StoreId>) -> MemberInfo {
@@ -701,7 +747,7 @@ where
 /// Returns whether the member votes, and no change is incomplete.
 fn is_settled_voter<C>(metrics: &RaftMetrics<C>, id: MemberId) -> bool
 where
-    C: RaftTypeConfig<NodeId = u64>,
+    C: StandardMembership,
 {
     let configs = metrics.membership_config.get_joint_config();
     configs.len() == 1 && configs[0].contains(&id)

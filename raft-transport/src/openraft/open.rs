@@ -2,12 +2,14 @@
 
 use std::{io, path::Path};
 
-use blixard_services::redb_recovery;
+use blixard_services::{redb_recovery, redb_stamp};
 use redb::{Database, backends::InMemoryBackend};
 
 use super::{
     data_folder::{DataFolder, Identity},
     disk::Space,
+    format::entry::Encoding,
+    log_entry::migrate,
     log_store::LogStore,
     machine::{Machine, Types},
     state::broken,
@@ -70,6 +72,8 @@ impl StoreOptions {
 /// single member. It can be opened again after a crash at any time. The function reads all data to
 /// verify its checksums. Other users lose their access to the folder.
 ///
+/// A log of release 0.1.1 or earlier is converted, unless the machine [keeps that format](Machine::keeps_first_log_format).
+///
 /// # Errors
 ///
 /// Returns an error with the path, the problem and the remedy if a file is missing, damaged, in use by another process, of a later release, or
@@ -89,7 +93,12 @@ pub fn open<M: Machine>(
             builder.create_with_backend(InMemoryBackend::new())
         };
         let (log, state) = (database().map_err(broken)?, database().map_err(broken)?);
-        (log, state, Identity::in_memory(), None)
+        (
+            log,
+            state,
+            Identity::in_memory(options.member.clone()),
+            None,
+        )
     } else {
         let member = options.member.as_ref();
         let opened = DataFolder::open(folder, member, options.cache_bytes, &space)?;
@@ -97,10 +106,23 @@ pub fn open<M: Machine>(
         (opened.log, opened.state, opened.identity, Some(mark))
     };
     let force = options.durability == Durability::Fsync;
-    Ok((
-        LogStore::new(log, identity, mark, &space, force)?,
-        StateStore::new(state, folder.join("snapshots"), machine, &space)?,
-    ))
+    let mut encoding = Encoding::Cbor;
+    if redb_stamp::has_first_format(&log)? {
+        if machine.keeps_first_log_format() {
+            encoding = Encoding::Postcard;
+        } else {
+            migrate::<Types<M>>(&log, &folder.join("log.redb"))?;
+        }
+    }
+    let log = LogStore::new(log, identity, mark, &space, force, encoding)?;
+    let state = StateStore::new(
+        state,
+        folder.join("snapshots"),
+        machine,
+        &space,
+        log.refused.clone(),
+    )?;
+    Ok((log, state))
 }
 
 #[cfg(test)]

@@ -3,14 +3,15 @@
 use std::{collections::BTreeMap, fmt, io, path::Path};
 
 use blixard_services::redb_stamp;
-use openraft::{BasicNode, EntryPayload, type_config::alias::EntryOf};
+use openraft::{BasicNode, EntryPayload};
 use redb::{Database, ReadableDatabase, ReadableTable};
 
 use super::{
     applied::stored_progress,
     data_folder::{DataFolder, read, write},
     disk::Space,
-    format::{EntryPart, Part, encode_membership, engine},
+    format::{Part, encode_membership, engine},
+    log_entry,
     log_writer::{COMMITTED, LOG, META, ORIGIN, PURGED, STORE, VOTE},
     machine::{Machine, Types},
     member_info::MemberInfo,
@@ -217,12 +218,11 @@ fn read_entries<M: Machine>(
     };
     let mut last = None;
     for item in entries.iter().map_err(broken)?.rev() {
-        let (_, bytes) = item.map_err(broken)?;
-        let entry: EntryPart<Types<M>, EntryOf<Types<M>>> =
-            postcard::from_bytes(bytes.value()).map_err(broken)?;
-        let log_id = entry.0.log_id;
+        let (index, bytes) = item.map_err(broken)?;
+        let entry = log_entry::decode::<Types<M>>(index.value(), bytes.value())?;
+        let log_id = entry.log_id;
         last.get_or_insert(log_id);
-        if let EntryPayload::Membership(members) = entry.0.payload {
+        if let EntryPayload::Membership(members) = entry.payload {
             let members = engine::StoredMembership::new(Some(log_id), members);
             return Ok((last, Some(members)));
         }

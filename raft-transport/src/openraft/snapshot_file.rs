@@ -11,6 +11,7 @@
 //! ```
 
 use std::{
+    fmt,
     fs::{self, File},
     io::{self, BufReader, BufWriter, Read, Write},
     path::{Path, PathBuf},
@@ -21,11 +22,37 @@ use blixard_services::{paced_file::PacedFile, redb_recovery};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Snapshot in a file. The file stays readable as long as a clone of this value exists, even after a newer snapshot has replaced it.
+///
+/// The snapshot of an application's own state machine can have any content. [`id`](Self::id), [`meta`](Self::meta) and
+/// [`verify`](Self::verify) apply only to the snapshots of [`StateStore`](super::StateStore).
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     path: Arc<Path>,
     /// Kept open, so that deleting the file does not interrupt readers.
-    file: Arc<File>,
+    file: Arc<Content>,
+}
+
+enum Content {
+    File(File),
+    Memory(Vec<u8>),
+}
+
+impl Content {
+    fn read_once(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        match self {
+            Self::File(file) => read_once(file, buffer, offset),
+            Self::Memory(bytes) => (&bytes[offset.min(bytes.len() as u64) as usize..]).read(buffer),
+        }
+    }
+}
+
+impl fmt::Debug for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(file) => file.fmt(f),
+            Self::Memory(bytes) => write!(f, "{} bytes", bytes.len()),
+        }
+    }
 }
 
 impl SnapshotFile {
@@ -38,8 +65,28 @@ impl SnapshotFile {
         let path = path.as_ref();
         Ok(Self {
             path: path.into(),
-            file: Arc::new(File::open(path)?),
+            file: Arc::new(Content::File(File::open(path)?)),
         })
+    }
+
+    pub(super) fn of_file(file: File) -> Self {
+        Self {
+            path: Path::new("").into(),
+            file: Arc::new(Content::File(file)),
+        }
+    }
+
+    pub(super) fn of_bytes(bytes: Vec<u8>) -> Self {
+        Self {
+            path: Path::new("").into(),
+            file: Arc::new(Content::Memory(bytes)),
+        }
+    }
+
+    pub(super) fn has_our_format(&self) -> io::Result<bool> {
+        let mut start = [0; MAGIC.len()];
+        self.read_at(&mut start, 0)?;
+        Ok(start == MAGIC)
     }
 
     /// Returns the path at which the file was opened. The file may be deleted by now: read it with [`read_at`](Self::read_at).
@@ -53,7 +100,10 @@ impl SnapshotFile {
     ///
     /// Returns an error if the size cannot be determined.
     pub fn len_bytes(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        Ok(match &*self.file {
+            Content::File(file) => file.metadata()?.len(),
+            Content::Memory(bytes) => bytes.len() as u64,
+        })
     }
 
     /// Reads up to `buffer.len()` bytes at an offset. Returns fewer bytes only at the end of the file.
@@ -64,7 +114,10 @@ impl SnapshotFile {
     pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
-            match read_once(&self.file, &mut buffer[filled..], offset + filled as u64) {
+            match self
+                .file
+                .read_once(&mut buffer[filled..], offset + filled as u64)
+            {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -325,13 +378,13 @@ impl Reader {
 
 /// Reader with its own position, so that several readers can share the file.
 struct FileCursor {
-    file: Arc<File>,
+    file: Arc<Content>,
     at: u64,
 }
 
 impl Read for FileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = read_once(&self.file, buffer, self.at)?;
+        let read = self.file.read_once(buffer, self.at)?;
         self.at += read as u64;
         Ok(read)
     }

@@ -22,12 +22,13 @@ use openraft::{
 };
 use redb::{Database, ReadableDatabase, ReadableTable};
 
-use crate::state::lock;
+use crate::{platform::spawn_blocking, state::lock};
 
 use super::{
     applied::{Applied, META, stored_progress},
     disk::{Space, is_full},
     format::{Part, engine},
+    log_entry::Refused,
     machine::{Machine, Types},
     snapshot_file::{SnapshotFile, SnapshotWriter, put_in_place},
     state::{STATE, State, View, broken, existing_table},
@@ -87,6 +88,7 @@ impl<M: Machine> StateStore<M> {
         snapshots: PathBuf,
         machine: M,
         space: &Space,
+        refused: Refused<engine::LogId>,
     ) -> io::Result<Self> {
         redb_recovery::own_folder(&snapshots)?;
         // Deletes incomplete snapshots of an earlier run.
@@ -105,6 +107,7 @@ impl<M: Machine> StateStore<M> {
             unsynced: AtomicU64::new(0),
             unsynced_bytes: AtomicU64::new(0),
             space: space.clone(),
+            refused,
         };
         Ok(Self {
             inner: Arc::new(inner),
@@ -130,9 +133,7 @@ impl<M: Machine> StateStore<M> {
         work: impl FnOnce(&Inner<M>) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let inner = Arc::clone(&self.inner);
-        tokio::task::spawn_blocking(move || work(&inner))
-            .await
-            .map_err(broken)?
+        spawn_blocking(move || work(&inner)).await.map_err(broken)?
     }
 
     fn share(&self) -> Self {
@@ -163,8 +164,10 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateStore<M> {
             let mut responders = Vec::with_capacity(batch.len());
             for item in batch {
                 let (entry, responder) = item?;
+                let is_refused = matches!(entry.payload, EntryPayload::Blank)
+                    && lock(&self.inner.refused).remove(&entry.log_id);
                 entries.push(entry);
-                responders.push(responder);
+                responders.push(responder.filter(|_| !is_refused));
             }
             let answers = self.blocking(move |inner| inner.apply(entries)).await?;
             for (responder, answer) in responders.into_iter().zip(answers) {
@@ -248,6 +251,7 @@ struct Inner<M> {
     /// Size of the values written since the last sync.
     unsynced_bytes: AtomicU64,
     space: Space,
+    refused: Refused<engine::LogId>,
 }
 
 impl<M: Machine> Inner<M> {
@@ -410,6 +414,8 @@ impl<M: Machine> Inner<M> {
     }
 }
 
+/// Start of the name of the type [`StateStore`], by which generic code recognizes it.
+pub(super) const MODULE: &str = module_path!();
 /// Extension of snapshots. Their names consist of the index and the term of their last entry.
 pub(super) const SNAPSHOT: &str = "snapshot";
 const TEMPORARY: &str = "tmp";

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use crate::random::random;
+use crate::{platform::seeded, random::random};
 
 /// Random id that a data folder gets when it is created. A member whose folder was lost gets a new folder, and thus a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -11,6 +11,7 @@ pub struct StoreId([u8; 16]);
 impl StoreId {
     /// Creates a random id.
     pub(super) fn new() -> Self {
+        let random = || seeded().unwrap_or_else(random);
         Self((u128::from(random()) << 64 | u128::from(random())).to_be_bytes())
     }
 

@@ -1,6 +1,8 @@
-//! [`WithStore`]: a message of the engine that is followed by the id of a data folder.
+//! [`WithStore`]: a message of the engine that is followed by the id of a data folder, and by [`Notes`].
 
-use postcard::Result;
+use blixard_rpc::{Message as _, call::Codec, message};
+use bytes::{Bytes, BytesMut};
+use postcard::{Error, Result};
 
 use super::{
     format::{Decode, Encode},
@@ -26,10 +28,7 @@ pub(super) struct WithStore<T> {
 impl<T: Encode> Encode for WithStore<T> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
         let mut bytes = self.message.to_bytes()?;
-        if let Some(store) = &self.store {
-            bytes.extend(MARKER);
-            bytes.extend(store.as_bytes());
-        }
+        put_store(self.store, &mut bytes);
         Ok(bytes)
     }
 }
@@ -80,6 +79,74 @@ impl<T: Decode> Decode for Ballot<T> {
     }
 }
 
+/// What members tell each other beside the messages of the engine. Releases up to 0.1.1 ignore notes, and send none.
+#[message]
+#[derive(Clone, Debug, Default)]
+pub(super) struct Notes {
+    /// In a heartbeat: milliseconds since a majority has last answered the leader.
+    pub(super) majority_age_ms: Option<u64>,
+    /// In an inquiry: asks for `roster`.
+    pub(super) wants_roster: bool,
+    /// In the response: the members that the sender knows.
+    pub(super) roster: Bytes,
+}
+
+/// A [`WithStore`] or a [`Ballot`] without values of the application, followed by notes.
+///
+/// ```text
+/// | message with its id | marker (4 bytes) | notes, in protobuf |
+/// ```
+pub(super) struct Noted<T>(pub(super) T, pub(super) Option<Notes>);
+
+impl<T: Encode> Encode for Noted<T> {
+    fn to_bytes(&self) -> Result<Vec<u8>> {
+        let mut bytes = self.0.to_bytes()?;
+        if let Some(notes) = &self.1 {
+            let mut encoded = BytesMut::new();
+            notes
+                .encode(Codec::Protobuf, &mut encoded)
+                .map_err(|_| Error::SerdeSerCustom)?;
+            bytes.extend(NOTES);
+            bytes.extend_from_slice(&encoded);
+        }
+        Ok(bytes)
+    }
+}
+
+impl<T: Decode> Decode for Noted<T> {
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        let (message, rest) = T::take_from(bytes)?;
+        let rest = after_store(rest);
+        let notes = rest
+            .strip_prefix(&[IN_DOUBT])
+            .unwrap_or(rest)
+            .strip_prefix(&NOTES);
+        let notes = notes.map(|it| Notes::decode(Codec::Protobuf, Bytes::copy_from_slice(it)));
+        Ok((
+            Self(
+                message,
+                notes.transpose().map_err(|_| Error::SerdeDeCustom)?,
+            ),
+            &[],
+        ))
+    }
+}
+
+pub(super) fn put_store(store: Option<StoreId>, out: &mut Vec<u8>) {
+    if let Some(store) = store {
+        out.extend(MARKER);
+        out.extend(store.as_bytes());
+    }
+}
+
+/// Skips the id of a data folder, if `rest` begins with one.
+pub(super) fn after_store(rest: &[u8]) -> &[u8] {
+    rest.strip_prefix(&MARKER)
+        .and_then(|it| it.get(size_of::<StoreId>()..))
+        .unwrap_or(rest)
+}
+
+const NOTES: [u8; 4] = *b"\0nb\0";
 const IN_DOUBT: u8 = 1;
 const MARKER: [u8; 8] = *b"\0folder\0";
 

@@ -284,10 +284,14 @@ impl StreamGuard {
                 health.failed(Instant::now(), failure);
             }
         });
-        lock(&self.flow)
+        let error = lock(&self.flow)
             .error
             .take()
-            .unwrap_or_else(|| SendError::from(status))
+            .unwrap_or_else(|| SendError::from(status));
+        if let Some(status) = error.status() {
+            self.state.log_failure(&self.shared, CLASS, status);
+        }
+        error
     }
 
     /// Records `count` responses.

@@ -6,7 +6,7 @@ use blixard_rpc::{CallOptions, Channel, Code, Result, Status, runner::Transport}
 use blixard_services::raft::{RaftClient, RaftMessage};
 
 use crate::{
-    class::Class,
+    class::{Class, Purpose},
     error::SendError,
     health::Failure,
     member::INSECURE_SENDER,
@@ -25,16 +25,25 @@ pub(crate) fn client(
     state: &PeerState,
     class: Class,
 ) -> Result<RaftClient<Channel>> {
-    if state.ended.load(Ordering::Acquire) {
-        return Err(outdated(state));
-    }
-    let channel = state.link(class.purpose()).channel(shared.mode())?;
+    let channel = channel(shared, state, class.purpose())?;
     // The client sets the priority because a context without one would raise the priority of snapshots.
     let mut options = CallOptions::new().priority(class.priority());
     if shared.config.insecure {
         options = options.metadata(INSECURE_SENDER, shared.config.id.to_string());
     }
     Ok(RaftClient::new(channel).with(options))
+}
+
+/// Returns the channel of [`client`].
+pub(crate) fn channel(
+    shared: &TransportState,
+    state: &PeerState,
+    purpose: Purpose,
+) -> Result<Channel> {
+    if state.ended.load(Ordering::Acquire) {
+        return Err(outdated(state));
+    }
+    state.link(purpose).channel(shared.mode())
 }
 
 /// Returns the error for an outdated handle. A connection that such a handle opens would stay open without a user.

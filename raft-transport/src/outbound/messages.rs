@@ -18,6 +18,7 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use crate::{
     class::{Class, Purpose},
     health::Failure,
+    platform::{seeded, spawn},
     random::random,
     schedule::{
         lane::{Lane, Next, Step},
@@ -47,7 +48,7 @@ pub(crate) fn push(
     if is_closed {
         let class_state = state.class(class);
         let task = class_state.task.get_or_init(|| {
-            tokio::spawn(run_lane(Arc::clone(shared), Arc::clone(state), class)).abort_handle()
+            spawn(run_lane(Arc::clone(shared), Arc::clone(state), class)).abort_handle()
         });
         if state.ended.load(Ordering::Acquire) {
             task.abort();
@@ -66,6 +67,7 @@ async fn run_lane(shared: Arc<TransportState>, state: Arc<PeerState>, class: Cla
             Step::Wait(until) => {
                 let lane_wake = state.class(class).lane_wake.notified();
                 tokio::select! {
+                    biased;
                     () = lane_wake => {}
                     () = wait_until(until) => {}
                 }
@@ -108,6 +110,7 @@ async fn run_stream(
     let mut deadline = None;
     let opened = loop {
         tokio::select! {
+            biased;
             opened = &mut opening => break opened,
             _ = mode.changed(), if deadline.is_none() => {
                 if state.with_lane(shared, class, |lane| lane.in_flight() == (0, 0)) {
@@ -128,6 +131,14 @@ async fn run_stream(
     let mut next_check = Instant::now() + check_interval(shared);
     loop {
         let must_end = tokio::select! {
+            biased;
+            _ = mode.changed() => true,
+            () = sleep_until(next_check) => {
+                next_check = Instant::now() + check_interval(shared);
+                route_changed(&mut route, link.route(initial_mode))
+                    || link.closed_connections() != closed_connections
+            }
+            () = wait_until(deadline) => return state.with_lane(shared, class, Lane::ended),
             receipt = receipts.next() => match receipt {
                 Some(Ok(MessageReceipt { sequence, .. })) => {
                     state.with_lane(shared, class, |lane| lane.acked(Instant::now(), sequence));
@@ -137,13 +148,6 @@ async fn run_stream(
                 None if deadline.is_some() => return state.with_lane(shared, class, Lane::ended),
                 None => return stream_lost(shared, state, class, Failure::Cut),
             },
-            _ = mode.changed() => true,
-            () = sleep_until(next_check) => {
-                next_check = Instant::now() + check_interval(shared);
-                route_changed(&mut route, link.route(initial_mode))
-                    || link.closed_connections() != closed_connections
-            }
-            () = wait_until(deadline) => return state.with_lane(shared, class, Lane::ended),
         };
         if must_end && deadline.is_none() {
             deadline = Some(end(shared, state, class));
@@ -164,6 +168,7 @@ fn end(shared: &TransportState, state: &PeerState, class: Class) -> Instant {
 fn stream_failed(shared: &TransportState, state: &PeerState, class: Class, status: &Status) {
     tracing::debug!(peer = state.id(), class = class.name(), %status, "a stream of messages was lost");
     state.class(class).counts.failed.add(1);
+    state.log_failure(shared, class, status);
     stream_lost(
         shared,
         state,
@@ -174,7 +179,7 @@ fn stream_failed(shared: &TransportState, state: &PeerState, class: Class, statu
 
 fn stream_lost(shared: &TransportState, state: &PeerState, class: Class, failure: Failure) {
     state.with_lane(shared, class, |lane| {
-        lane.lost(Instant::now(), failure, random());
+        lane.lost(Instant::now(), failure, seeded().unwrap_or_else(random));
     });
 }
 

@@ -7,6 +7,6 @@ mod snapshot;
 
 pub use append::Appends;
 pub(crate) use append::open as append;
-pub(crate) use common::{check_size, client, failure, outdated};
+pub(crate) use common::{channel, check_size, client, failure, outdated};
 pub(crate) use messages::push;
 pub(crate) use snapshot::send as upload;

@@ -70,6 +70,7 @@ where
             }
         };
         state.class(CLASS).counts.failed.add(1);
+        state.log_failure(shared, CLASS, &status);
         if upload.progress() > before {
             last_progress = Instant::now();
             failures = 0;
@@ -282,7 +283,7 @@ where
             }
             let (now, bytes) = (Instant::now(), data.len());
             let pause = pace.pause(now.saturating_duration_since(last_chunk));
-            let wait = lock(&self.shared.rate).take(now, bytes).max(pause);
+            let wait = lock(&self.shared.common.rate).take(now, bytes).max(pause);
             if !wait.is_zero()
                 && let Some(response) = answers.until(now + wait).await?
             {
@@ -391,9 +392,9 @@ async fn with_idle_timeout<T>(
     })
 }
 
-/// Returns the total number of log messages sent to and received from all members.
+/// Returns the total number of log messages sent to and received from the members of all groups.
 fn log_messages(shared: &TransportState) -> u64 {
-    let peers = shared.peers();
+    let peers = shared.common.peers();
     let counts = peers
         .iter()
         .map(|peer| &peer.class(Class::LogAppend).counts);

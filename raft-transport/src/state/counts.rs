@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use blixard_rpc::observe::LogLimiter;
+
 use crate::engine::Dropped;
 
 /// Counters of one peer and class.
@@ -70,11 +72,18 @@ impl Refused {
 
 /// Counters of refused requests, by reason.
 #[derive(Debug, Default)]
-pub(crate) struct RefusedCounts([Count; Refused::ALL.len()]);
+pub(crate) struct RefusedCounts([(Count, LogLimiter<60>); Refused::ALL.len()]);
 
 impl RefusedCounts {
     pub(crate) const fn of(&self, reason: Refused) -> &Count {
-        &self.0[reason as usize]
+        &self.0[reason as usize].0
+    }
+
+    /// Counts a refusal. Returns whether it is a repeated one that should be logged.
+    pub(crate) fn add(&self, reason: Refused) -> bool {
+        let (count, line) = &self.0[reason as usize];
+        count.add(1);
+        count.get() > 1 && line.permit().is_some()
     }
 }
 

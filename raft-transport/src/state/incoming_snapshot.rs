@@ -19,13 +19,13 @@ use blixard_services::{
 };
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
-    task::spawn_blocking,
     time::Instant,
 };
 
 use crate::{
     config::{SNAPSHOT_CHUNK_BYTES, TransportConfig},
     member::MemberId,
+    platform::spawn_blocking,
     random::random,
     snapshot::{MAX_ID_BYTES, ReceivedSnapshot, TemporaryFile},
 };

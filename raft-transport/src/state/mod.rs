@@ -6,4 +6,4 @@ mod transport;
 
 pub(crate) use counts::{ClassCounts, Count, Refused};
 pub(crate) use incoming_snapshot::{IncomingSnapshot, ReceivedData, clean};
-pub(crate) use transport::{EventSink, Handle, PeerState, TransportState, lock};
+pub(crate) use transport::{Common, EventSink, Handle, PeerState, TransportState, lock};

@@ -1,6 +1,7 @@
 //! [`TransportState`]: the state that all handles of a transport share; and [`PeerState`], the state of one member.
 
 use std::{
+    any::Any,
     collections::HashMap,
     pin::pin,
     sync::{
@@ -11,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Result, Status, call::KeyId, runner::Mode};
+use blixard_rpc::{Result, Status, call::KeyId, observe::LogLimiter, runner::Mode};
 use tokio::{sync::watch, task::AbortHandle, time::Instant};
 
 use crate::{
@@ -37,13 +38,46 @@ use super::{
 pub(crate) struct TransportState {
     pub(crate) config: TransportConfig,
     pub(crate) mode: watch::Sender<Mode>,
-    pub(crate) pools: Pools,
+    pub(crate) common: Arc<Common>,
     pub(crate) refused: RefusedCounts,
-    pub(crate) rate: Mutex<Rate>,
     members: RwLock<HashMap<MemberId, Arc<PeerState>>>,
     /// Number of changes to the members. Streams compare it, to look their sender up again only after a change.
     version: AtomicU64,
-    sink: OnceLock<Weak<dyn EventSink>>,
+    sink: Mutex<Option<Weak<dyn EventSink>>>,
+}
+
+/// State that the transports of several groups have in common.
+pub(crate) struct Common {
+    pub(crate) pools: Pools,
+    pub(crate) rate: Mutex<Rate>,
+    groups: Mutex<Vec<Weak<TransportState>>>,
+}
+
+impl Common {
+    pub(crate) fn new(config: &TransportConfig, network: Network) -> Arc<Self> {
+        Arc::new(Self {
+            pools: Pools::new(network, config.redial),
+            rate: Mutex::new(Rate::new(config.snapshot.bytes_per_second, Instant::now())),
+            groups: Mutex::default(),
+        })
+    }
+
+    /// Returns the members of all groups.
+    pub(crate) fn peers(&self) -> Vec<Arc<PeerState>> {
+        let groups = lock(&self.groups).clone();
+        groups
+            .iter()
+            .filter_map(Weak::upgrade)
+            .flat_map(|it| it.peers())
+            .collect()
+    }
+
+    /// Returns the members of all groups that use the connections to `member`.
+    fn users_of(&self, member: &Member) -> Vec<Arc<PeerState>> {
+        let mut peers = self.peers();
+        peers.retain(|it| it.member.shares_address(member) && !it.ended.load(Ordering::Acquire));
+        peers
+    }
 }
 
 /// Handle that a transport and its peers share. Dropping the last one stops all background tasks.
@@ -60,26 +94,39 @@ impl Drop for Handle {
 /// Receiver of events: the part of [`Engine`] that does not depend on its type.
 pub(crate) trait EventSink: Send + Sync {
     fn event(&self, event: Event);
+
+    #[cfg_attr(
+        not(feature = "openraft-0-10"),
+        allow(dead_code, reason = "only one adapter has such state")
+    )]
+    fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>>;
 }
 
 impl<E: Engine> EventSink for E {
     fn event(&self, event: Event) {
         Engine::event(self, event);
     }
+
+    fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        Engine::adapter_state(self)
+    }
 }
 
 impl TransportState {
-    pub(crate) fn new(config: TransportConfig, network: Network) -> Self {
-        Self {
+    pub(crate) fn new(config: TransportConfig, common: &Arc<Common>) -> Arc<Self> {
+        let state = Arc::new(Self {
             mode: watch::Sender::new(config.mode),
-            pools: Pools::new(network, config.redial),
+            common: Arc::clone(common),
             refused: RefusedCounts::default(),
-            rate: Mutex::new(Rate::new(config.snapshot.bytes_per_second, Instant::now())),
             members: RwLock::default(),
             version: AtomicU64::new(0),
-            sink: OnceLock::new(),
+            sink: Mutex::default(),
             config,
-        }
+        });
+        let mut groups = lock(&common.groups);
+        groups.retain(|it| it.strong_count() > 0);
+        groups.push(Arc::downgrade(&state));
+        state
     }
 
     pub(crate) fn mode(&self) -> Mode {
@@ -169,13 +216,20 @@ impl TransportState {
         }
     }
 
-    /// Sets the receiver of events. Only the first call has an effect.
+    /// Sets the receiver of events, unless an earlier one still exists.
     pub(crate) fn set_sink(&self, sink: Weak<dyn EventSink>) {
-        let _ = self.sink.set(sink);
+        let mut known = lock(&self.sink);
+        if known.as_ref().is_none_or(|it| it.strong_count() == 0) {
+            *known = Some(sink);
+        }
+    }
+
+    pub(crate) fn sink(&self) -> Option<Arc<dyn EventSink>> {
+        lock(&self.sink).as_ref()?.upgrade()
     }
 
     pub(crate) fn report(&self, event: Event) {
-        if let Some(sink) = self.sink.get().and_then(Weak::upgrade) {
+        if let Some(sink) = self.sink() {
             sink.event(event);
         }
     }
@@ -193,6 +247,7 @@ pub(crate) struct PeerState {
     /// Snapshot that the member is uploading.
     pub(crate) upload: Mutex<Option<Arc<IncomingSnapshot>>>,
     pub(crate) ended: AtomicBool,
+    common: Arc<Common>,
     /// Time of the last reconnection that a call from the member has triggered, and the minimum time until the next one.
     last_redial: Mutex<Option<(Instant, Duration)>>,
 }
@@ -200,6 +255,8 @@ pub(crate) struct PeerState {
 /// State of one member in one class.
 pub(crate) struct ClassState {
     pub(crate) counts: ClassCounts,
+    failed_at: Mutex<Option<Instant>>,
+    failure_line: LogLimiter<60>,
     /// Health according to calls and append streams.
     call_health: Mutex<Watched<Health>>,
     /// One-way messages, with their own health.
@@ -254,9 +311,11 @@ impl<T> Watched<T> {
 
 impl PeerState {
     fn new(member: Member, shared: &TransportState) -> Self {
-        let links = Purpose::ALL.map(|purpose| shared.pools.link(&member, purpose));
+        let links = Purpose::ALL.map(|purpose| shared.common.pools.link(&member, purpose));
         let classes = Class::ALL.map(|class| ClassState {
             counts: ClassCounts::default(),
+            failed_at: Mutex::default(),
+            failure_line: LogLimiter::new(),
             call_health: Watched::new(Health::new(shared.config.suspect_after)),
             lane: Watched::new(Lane::new(class, &shared.config)),
             lane_wake: tokio::sync::Notify::new(),
@@ -275,6 +334,7 @@ impl PeerState {
             classes,
             upload: Mutex::default(),
             ended: AtomicBool::new(false),
+            common: Arc::clone(&shared.common),
             last_redial: Mutex::default(),
         }
     }
@@ -297,6 +357,18 @@ impl PeerState {
         let state = self.class(class);
         let call_health = lock(&state.call_health).inner.check(now);
         call_health.max(lock(&state.lane).inner.check(now))
+    }
+
+    /// Logs the cause of a failure if another one has preceded it. Single failures are normal, for example when the mode changes.
+    pub(crate) fn log_failure(&self, shared: &TransportState, class: Class, status: &Status) {
+        let state = self.class(class);
+        let before = lock(&state.failed_at).replace(Instant::now());
+        if before.is_some_and(|at| at.elapsed() < REPEATED_WITHIN)
+            && let Some(suppressed) = state.failure_line.permit()
+        {
+            let (cluster, peer, class) = (&shared.config.cluster, self.id(), class.name());
+            tracing::warn!(cluster, peer, class, suppressed, %status, "requests to a member fail repeatedly");
+        }
     }
 
     /// Records received messages.
@@ -528,7 +600,7 @@ impl PeerState {
             return;
         }
         let now = Instant::now();
-        {
+        let redial = {
             let mut last = lock(&self.last_redial);
             let pause = match *last {
                 Some((at, pause)) if now.saturating_duration_since(at) < pause => return,
@@ -536,13 +608,21 @@ impl PeerState {
                 Some((at, pause)) if self.answered_at(Purpose::Calls) < Some(at) => pause * 2,
                 _ => REDIAL_INTERVAL,
             };
-            *last = Some((now, pause.min(LONGEST_REDIAL_INTERVAL)));
-        }
+            *last.insert((now, pause.min(LONGEST_REDIAL_INTERVAL)))
+        };
+        // This is done for all groups at once, so that none of them closes the connection that another one has just opened.
+        let users = self.common.users_of(&self.member);
+        users
+            .iter()
+            .for_each(|it| *lock(&it.last_redial) = Some(redial));
         for purpose in Purpose::ALL {
-            let is_silent = self
-                .answered_at(purpose)
+            let answered = users.iter().filter_map(|it| it.answered_at(purpose)).max();
+            let is_silent = answered
                 .is_some_and(|at| now.saturating_duration_since(at) >= shared.config.suspect_after);
             self.link(purpose).redial(is_silent);
+            if is_silent {
+                users.iter().for_each(|it| it.link(purpose).end_streams());
+            }
         }
         for class in Class::ALL {
             self.with_lane(shared, class, Lane::heard);
@@ -561,9 +641,14 @@ impl PeerState {
             let dropped = self.with_lane(shared, class, Lane::retire);
             self.dropped(shared, class, Dropped::Removed, dropped);
         }
-        // This ends append streams, and closes connections after their last call.
-        for purpose in Purpose::ALL {
-            self.link(purpose).redial(true);
+        self.release_links();
+    }
+
+    /// Ends append streams, and closes the connections after their last call unless they have another user.
+    fn release_links(&self) {
+        let users = self.common.users_of(&self.member);
+        for link in &self.links {
+            link.release(&self.member, users.iter().map(|it| &it.member));
         }
     }
 }
@@ -575,9 +660,7 @@ impl Drop for PeerState {
             return;
         }
         // A call that was waiting for a connection when the state ended may have opened another one.
-        for link in &self.links {
-            link.redial(true);
-        }
+        self.release_links();
     }
 }
 
@@ -586,6 +669,9 @@ const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum of this time. It doubles while the member does not answer.
 const LONGEST_REDIAL_INTERVAL: Duration = Duration::from_secs(8);
+
+/// Time within which a second failure counts as repeated.
+const REPEATED_WITHIN: Duration = Duration::from_secs(120);
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -599,7 +685,8 @@ mod tests {
     /// A pool gives such a connection up too, but only after several election timeouts.
     #[tokio::test(start_paused = true)]
     async fn a_call_of_a_member_that_is_down_closes_its_silent_connection() {
-        let shared = TransportState::new(TransportConfig::new("orders", 1), Network::new());
+        let config = TransportConfig::new("orders", 1);
+        let shared = TransportState::new(config.clone(), &Common::new(&config, Network::new()));
         let peer = PeerState::new(Member::new(2), &shared);
         peer.update_health(&shared, Class::Election, |health| {
             health.sent(Instant::now(), 1, 1);

@@ -46,13 +46,13 @@ pub use budget::{
 pub(crate) use budget::{table_bytes, tree_bytes};
 pub(crate) use collection::SORTED;
 pub use decode::Input;
-#[doc(hidden)]
-pub use embedded::Cbor;
 #[cfg(feature = "json")]
 pub use embedded::Json;
 pub use embedded::Postcard;
 #[cfg(feature = "transcode")]
 pub(crate) use embedded::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
+#[doc(hidden)]
+pub use embedded::{Cbor, read_stored, write_stored};
 pub(crate) use embedded::{EMBEDDED, lend};
 pub(crate) use encode::{reason, refuse, refused};
 pub use error::DecodeError;

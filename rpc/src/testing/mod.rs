@@ -7,4 +7,4 @@ mod simulation;
 
 pub use faults::{Faults, Faulty, Injected};
 #[cfg(feature = "testing")]
-pub use simulation::{Host, Simulation, simulate, spawn};
+pub use simulation::{Host, Program, Simulation, simulate, spawn};

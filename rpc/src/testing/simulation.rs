@@ -14,6 +14,8 @@ use std::{
 use futures_util::FutureExt as _;
 use tokio::{runtime::Builder, task::JoinHandle};
 
+#[cfg(feature = "iroh")]
+use crate::transport::iroh::{IrohPeer, SimulatedConnector};
 use crate::{
     platform::{
         self, Instant, random_u64, seed_thread,
@@ -275,6 +277,19 @@ impl Host {
         iroh::SecretKey::from_bytes(&bytes)
     }
 
+    /// Returns a connector that dials over iroh with the [key](Self::key) of this host, until the host crashes.
+    #[cfg(feature = "iroh")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn iroh_connector(&self) -> impl crate::dispatch::Connect<Peer = IrohPeer> + Clone + use<> {
+        SimulatedConnector {
+            process: self.process(),
+            key: self.key().public(),
+            liveness: crate::link::LivenessConfig::default(),
+            offer: None,
+        }
+    }
+
     /// Kills the process, like SIGKILL. Its tasks end and its ports close. The host can then run a new
     /// program. For a loss of power, [partition](Simulation::partition) the host first.
     pub fn crash(&self) {
@@ -328,6 +343,33 @@ impl Host {
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.process().name)
+    }
+}
+
+/// The program on a host, from its start until it crashes. Other crates of this workspace simulate their disks with it.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Program(Arc<Process>);
+
+impl Program {
+    /// Returns the program of the caller, or `None` outside of a simulation.
+    pub fn current() -> Option<Self> {
+        Process::current().map(Self)
+    }
+
+    /// Returns the name of the host.
+    pub fn host(&self) -> &str {
+        &self.0.name
+    }
+
+    /// Returns whether the host has crashed since the program started.
+    pub fn has_crashed(&self) -> bool {
+        !self.0.is_alive()
+    }
+
+    /// Returns a number that the seed determines.
+    pub fn random(&self) -> u64 {
+        random_u64()
     }
 }
 

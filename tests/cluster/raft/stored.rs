@@ -14,7 +14,9 @@ use blixard_node::{
 use blixard_raft_cluster::kv::{Command, Kv};
 use blixard_raft_transport::{
     Network, Transport, TransportConfig,
-    openraft::{Clients, MemberInfo, StateStore, StoreOptions, Types, open, recover},
+    openraft::{
+        Clients, Machine, MemberInfo, State, StateStore, StoreOptions, Types, open, recover,
+    },
 };
 use blixard_rpc::{Context, transport::iroh::IrohConnector};
 use blixard_services::{
@@ -85,6 +87,66 @@ async fn the_data_folder_of_format_1_opens_completely() {
     snapshot.snapshot.verify().unwrap();
     drop((log, reader, state, view));
     fs::remove_dir_all(folder).unwrap();
+}
+
+/// An application with these commands, which does not keep the first format of the log.
+struct Application<C>(std::marker::PhantomData<C>);
+
+impl<C: openraft::AppData + Clone> Machine for Application<C> {
+    type Command = C;
+    type Answer = ();
+
+    fn apply(&self, _: &mut State<'_>, _: C) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+enum Later {
+    Put {
+        value: String,
+        key: String,
+        ttl: Option<u64>,
+    },
+}
+
+impl std::fmt::Display for Later {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self::Put { value, key, ttl } = self;
+        write!(f, "{key} = {value}, {ttl:?}")
+    }
+}
+
+async fn commands<C: openraft::AppData + Clone>(folder: &Folder) -> std::io::Result<Vec<String>> {
+    let (mut log, _) = open(
+        folder.path(),
+        Application::<C>(Default::default()),
+        &StoreOptions::default(),
+    )?;
+    let entries = log.get_log_reader().await.try_get_log_entries(..).await?;
+    Ok(entries.iter().map(|it| it.payload.to_string()).collect())
+}
+
+#[tokio::test]
+async fn commands_can_change_after_the_migration_to_format_2() {
+    let [first, second] = [1, 2].map(|format| {
+        let folder = Folder::new("stored");
+        unpack(
+            &root().join(format!("tests/stored/format-{format}/raft")),
+            folder.path(),
+        );
+        folder
+    });
+    let early = commands::<Later>(&first).await.unwrap_err();
+    assert!(
+        early.to_string().starts_with("entry 42 of the log"),
+        "{early}"
+    );
+    commands::<Command>(&first).await.unwrap();
+    let expected = Vec::from_iter((40..50).map(|it| format!("normal:key/{it} = value {it}, None")));
+    for folder in [first, second] {
+        assert_eq!(commands::<Later>(&folder).await.unwrap(), expected);
+    }
 }
 
 #[tokio::test]

@@ -14,8 +14,8 @@ use std::{
 use blixard_services::{paced_file::SYNC_BYTES, redb_recovery};
 use redb::{BackendError, StorageBackend, backends::FileBackend};
 
-use super::space::Space;
-use crate::state::lock;
+use super::{simulated::SimulatedFile, space::Space};
+use crate::{platform::Program, state::lock};
 
 /// Storage of a redb database in a file.
 ///
@@ -27,7 +27,7 @@ pub(crate) struct DatabaseFile(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    file: FileBackend,
+    file: Box<dyn StorageBackend>,
     space: Space,
     is_accepted: AtomicBool,
     /// Number of bytes written since the last sync.
@@ -60,7 +60,10 @@ impl DatabaseFile {
         };
         Ok(Self(Arc::new(Inner {
             path: path.to_owned(),
-            file: FileBackend::new(file).map_err(io::Error::other)?,
+            file: match Program::current() {
+                Some(program) => Box::new(SimulatedFile::new(program, file)?),
+                None => Box::new(FileBackend::new(file).map_err(io::Error::other)?),
+            },
             space: space.clone(),
             is_accepted: AtomicBool::new(false),
             unsynced_bytes: AtomicUsize::new(0),

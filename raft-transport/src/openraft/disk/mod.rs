@@ -4,6 +4,7 @@
 mod database_file;
 mod mark;
 mod origin;
+mod simulated;
 mod space;
 
 pub(super) use database_file::DatabaseFile;

@@ -1,12 +1,14 @@
 //! Types of openraft in the type configuration [`Types`](crate::openraft::Types).
 
-use openraft::{BasicNode, EntryPayload, impls, vote::RaftLeaderId};
+use openraft::{BasicNode, impls, vote::RaftLeaderId};
+
+use crate::openraft::version;
 
 pub(crate) type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
 pub(crate) type Vote = impls::Vote<LeaderId>;
 pub(crate) type Committed = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<Committed>;
-pub(crate) type Entry<D> = impls::Entry<Committed, EntryPayload<D, u64, BasicNode>>;
+pub(crate) type Entry<D> = impls::Entry<Committed, version::Payload<D>>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
-pub(crate) type StoredMembership = openraft::StoredMembership<Committed, u64, BasicNode>;
-pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<Committed, u64, BasicNode>;
+pub(crate) type StoredMembership = version::StoredMembership<Committed>;
+pub(crate) type SnapshotMeta = version::SnapshotMeta<Committed>;

@@ -9,6 +9,8 @@ use openraft::{
 use postcard::{Result, take_from_bytes, to_stdvec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use crate::openraft::version::{self, HeartbeatResponse};
+
 use super::{
     engine,
     part::{EntryPart, Part},
@@ -97,7 +99,7 @@ impl<C: RaftTypeConfig> Encode for raft::VoteRequest<C> {
         to_stdvec(&VoteRequest {
             vote: Part(&self.vote),
             last: Part(&self.last_log_id),
-            is_transfer: self.leadership_transfer,
+            is_transfer: version::is_transfer(self),
         })
     }
 }
@@ -105,14 +107,11 @@ impl<C: RaftTypeConfig> Encode for raft::VoteRequest<C> {
 impl<C: RaftTypeConfig> Decode for raft::VoteRequest<C> {
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
         let (it, rest): (VoteRequest<VotePart<C>, LastPart<C>>, _) = take_from_bytes(bytes)?;
-        Ok((
-            Self {
-                vote: it.vote.0,
-                last_log_id: it.last.0,
-                leadership_transfer: it.is_transfer,
-            },
-            rest,
-        ))
+        let mut request = Self::new(it.vote.0, it.last.0);
+        if it.is_transfer {
+            version::set_transfer(&mut request);
+        }
+        Ok((request, rest))
     }
 }
 
@@ -168,7 +167,7 @@ impl<C: RaftTypeConfig> Decode for raft::AppendEntriesRequest<C> {
     }
 }
 
-impl<C: RaftTypeConfig> Encode for raft::AppendEntriesResponse<C> {
+impl<C: RaftTypeConfig> Encode for HeartbeatResponse<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
         to_stdvec(&match self {
             Self::Success => AppendResponse::Success,
@@ -179,7 +178,7 @@ impl<C: RaftTypeConfig> Encode for raft::AppendEntriesResponse<C> {
     }
 }
 
-impl<C: RaftTypeConfig> Decode for raft::AppendEntriesResponse<C> {
+impl<C: RaftTypeConfig> Decode for HeartbeatResponse<C> {
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
         let (it, rest): (AppendResponse<VotePart<C>, LastPart<C>>, _) = take_from_bytes(bytes)?;
         Ok((

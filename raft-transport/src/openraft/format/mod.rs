@@ -2,9 +2,10 @@
 //!
 //! openraft guarantees no stable encoding of its types, so they are converted to the types of this folder. Their encodings must never change,
 //! because files and members of earlier releases use them. The tests pin the bytes of each type. Decoders ignore bytes that follow a value, so
-//! a later release can append fields.
+//! a later release can append fields. The exception is a value of the application, which must be read completely.
 
 pub(super) mod engine;
+pub(super) mod entry;
 mod message;
 mod part;
 mod value;
@@ -13,7 +14,7 @@ mod value;
 mod tests;
 
 pub(super) use message::{Decode, Encode};
-pub(super) use part::{EntryPart, Part};
+pub(super) use part::Part;
 
 /// Encodes an entry with a membership.
 pub(super) fn encode_membership(
@@ -21,6 +22,6 @@ pub(super) fn encode_membership(
     members: engine::Membership,
 ) -> postcard::Result<Vec<u8>> {
     // The type of the commands does not matter, because the entry contains none.
-    let payload: openraft::EntryPayload<String, _, _> = openraft::EntryPayload::Membership(members);
+    let payload = super::version::Payload::<String>::Membership(members);
     postcard::to_stdvec(&value::Entry::from(&engine::Entry { log_id, payload }))
 }

@@ -8,7 +8,7 @@ use openraft::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Decode, Encode, EntryPart, Part, engine};
+use super::{Decode, Encode, Part, engine, part::EntryPart};
 use crate::openraft::Types;
 use crate::openraft::machine::Nothing;
 

@@ -3,6 +3,7 @@
 use std::{
     fmt,
     sync::{Mutex, atomic::AtomicU64},
+    thread,
     time::Duration,
 };
 
@@ -19,10 +20,11 @@ type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
 fn new_store(database: Database) -> io::Result<LogStore<C>> {
     LogStore::new(
         database,
-        Identity::in_memory(),
+        Identity::in_memory(None),
         None,
         &Space::default(),
         true,
+        Encoding::Cbor,
     )
 }
 

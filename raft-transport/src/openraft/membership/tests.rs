@@ -7,7 +7,7 @@ use blixard_rpc::{
     Channel, Dispatch, Memory, Router,
     call::{Request, Response},
 };
-use openraft::Config;
+use openraft::{BasicNode, Config};
 use tokio::task::JoinSet;
 
 use super::*;

@@ -1,11 +1,12 @@
 //! [`Carry`]: the transport interface of the engine's network.
 
-use std::{future::Future, io, time::Duration};
+use std::{any::Any, future::Future, io, sync::Arc, time::Duration};
 
 use blixard_rpc::Status;
 use futures_util::Stream;
 use tokio::sync::mpsc;
 
+use super::source::Source;
 use crate::{
     Ask, Class, MemberId, OutgoingSnapshot, Peer, RaftMessage, SendError, Standing, Transport,
     openraft::snapshot_file::SnapshotFile,
@@ -52,6 +53,12 @@ pub trait Carry: Clone + Send + Sync + 'static {
     fn patience(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// Returns the state of the engine that the transport serves.
+    #[doc(hidden)]
+    fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        None
+    }
 }
 
 impl Carry for Transport {
@@ -83,16 +90,17 @@ impl Carry for Transport {
         snapshot: SnapshotFile,
     ) -> Result<RaftMessage, SendError> {
         let unreadable = |error: io::Error| {
-            // A newer snapshot has probably replaced this one. The engine sends it at the next attempt.
             SendError::Failed(Status::aborted(format!(
                 "the snapshot cannot be read: {error}"
             )))
         };
-        let id = snapshot.id().map_err(unreadable)?;
+        let mut id = snapshot.id().map_err(unreadable)?;
+        if !snapshot.has_our_format().map_err(unreadable)? {
+            // The last bytes are no checksum, and the content may be the same at another entry.
+            id += &blake3::hash(&head.payload).to_hex();
+        }
         let total_bytes = snapshot.len_bytes().map_err(unreadable)?;
-        let source = tokio::fs::File::open(snapshot.path())
-            .await
-            .map_err(unreadable)?;
+        let source = Source::new(snapshot);
         let outgoing = OutgoingSnapshot {
             id,
             term: head.term,
@@ -110,6 +118,10 @@ impl Carry for Transport {
 
     fn patience(&self) -> Duration {
         self.config().election_timeout * 2
+    }
+
+    fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.shared().sink()?.adapter_state()
     }
 }
 

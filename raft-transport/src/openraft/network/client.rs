@@ -1,7 +1,13 @@
 //! [`Clients`] and [`Client`]: the network interface of openraft.
 
 use std::{
-    collections::VecDeque, fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration,
+    collections::{BTreeSet, VecDeque},
+    fmt,
+    future::Future,
+    io,
+    marker::PhantomData,
+    sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use blixard_rpc::{Status, observe::LogLimiter, status::OneLine};
@@ -10,15 +16,15 @@ use futures_util::{
     future::{Either, join, select},
 };
 use openraft::{
-    RaftTypeConfig,
+    BasicNode, RaftTypeConfig,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
-    type_config::alias::{SnapshotOf, VoteOf},
+    type_config::alias::{LogIdOf, SnapshotOf, VoteOf},
     vote::{RaftLeaderId, RaftVote},
 };
 use tokio::{sync::mpsc, task::yield_now, time::timeout};
@@ -29,21 +35,35 @@ use crate::{
         codec::{decode, encode},
         folder::{Folder, store_of},
         format::{Decode, Encode},
+        framed::{Splitter, write_snapshot},
+        observed::Observed,
+        snapshot_data::SnapshotData,
         snapshot_file::SnapshotFile,
         store_id::StoreId,
-        with_store::{Ballot, WithStore},
+        version::{AppendResult, HeartbeatResult, to_append, to_heartbeat},
+        with_store::{Ballot, Noted, WithStore},
     },
+    platform::spawn_blocking,
+    state::lock,
 };
 
 use super::carry::Carry;
 
 /// Network of the engine, which creates a [`Client`] for each member.
-pub struct Clients<C, K = Transport> {
+pub struct Clients<C, K = Transport, D = SnapshotFile> {
     me: MemberId,
     carry: K,
     folder: Option<Folder>,
-    refused_line: Arc<LogLimiter<60>>,
-    config: PhantomData<fn() -> C>,
+    shared: Arc<Shared>,
+    config: PhantomData<fn() -> (C, D)>,
+}
+
+#[derive(Default)]
+struct Shared {
+    refused_line: LogLimiter<60>,
+    unsendable_line: LogLimiter<60>,
+    /// Members whose last response had notes, so that they read framed requests.
+    framing: Mutex<BTreeSet<MemberId>>,
 }
 
 impl<C> Clients<C> {
@@ -61,7 +81,28 @@ impl<C, K> Clients<C, K> {
             me,
             carry,
             folder: None,
-            refused_line: Arc::default(),
+            shared: Arc::default(),
+            config: PhantomData,
+        }
+    }
+}
+
+impl<C, K, D> Clients<C, K, D> {
+    /// Selects the type in which the application's own state machine provides snapshots, such as `Cursor<Vec<u8>>` or a file.
+    #[must_use]
+    pub fn snapshots<E: SnapshotData>(self) -> Clients<C, K, E> {
+        let Self {
+            me,
+            carry,
+            folder,
+            shared,
+            ..
+        } = self;
+        Clients {
+            me,
+            carry,
+            folder,
+            shared,
             config: PhantomData,
         }
     }
@@ -82,9 +123,12 @@ impl<C, K> Clients<C, K> {
     }
 }
 
-impl<C, K: Clone> Clients<C, K> {
-    /// Creates a client. `store` is the member's data folder according to the membership.
-    fn client(&self, to: MemberId, store: Option<StoreId>, purpose: Purpose) -> Client<C, K> {
+impl<C: RaftTypeConfig, K: Clone, D> Clients<C, K, D> {
+    fn client(&self, to: MemberId, node: &C::Node, purpose: Purpose) -> Client<C, K, D> {
+        let store = self
+            .folder
+            .as_ref()
+            .map_or_else(|| store_of::<BasicNode>(node), |it| it.store_finder()(node));
         Client {
             me: self.me,
             to,
@@ -92,35 +136,36 @@ impl<C, K: Clone> Clients<C, K> {
             purpose,
             carry: self.carry.clone(),
             folder: self.folder.clone(),
-            refused_line: Arc::clone(&self.refused_line),
+            shared: Arc::clone(&self.shared),
             config: PhantomData,
         }
     }
 }
 
-impl<C, K> RaftNetworkFactory<C> for Clients<C, K>
+impl<C, K, D> RaftNetworkFactory<C> for Clients<C, K, D>
 where
     C: RaftTypeConfig<NodeId = u64, Term = u64>,
     K: Carry,
+    D: SnapshotData,
 {
-    type Network = Client<C, K>;
+    type Network = Client<C, K, D>;
 
-    async fn new_client(&mut self, target: u64, node: &C::Node) -> Client<C, K> {
-        self.client(target, store_of(node), Purpose::Log)
+    async fn new_client(&mut self, target: u64, node: &C::Node) -> Client<C, K, D> {
+        self.client(target, node, Purpose::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &C::Node) -> Client<C, K> {
-        self.client(target, store_of(node), Purpose::Heartbeat)
+    async fn new_heartbeat_client(&mut self, target: u64, node: &C::Node) -> Client<C, K, D> {
+        self.client(target, node, Purpose::Heartbeat)
     }
 
     // No separate purpose is needed, because the transport uses a separate connection for snapshots.
-    async fn new_snapshot_client(&mut self, target: u64, node: &C::Node) -> Client<C, K> {
-        self.client(target, store_of(node), Purpose::Log)
+    async fn new_snapshot_client(&mut self, target: u64, node: &C::Node) -> Client<C, K, D> {
+        self.client(target, node, Purpose::Log)
     }
 }
 
 /// Client of the engine for one member.
-pub struct Client<C, K> {
+pub struct Client<C, K, D = SnapshotFile> {
     me: u64,
     to: u64,
     /// Data folder of the member, which the requests state.
@@ -131,8 +176,8 @@ pub struct Client<C, K> {
     purpose: Purpose,
     carry: K,
     folder: Option<Folder>,
-    refused_line: Arc<LogLimiter<60>>,
-    config: PhantomData<fn() -> C>,
+    shared: Arc<Shared>,
+    config: PhantomData<fn() -> (C, D)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,10 +189,11 @@ enum Purpose {
     Heartbeat,
 }
 
-impl<C, K> Client<C, K>
+impl<C, K, D> Client<C, K, D>
 where
     C: RaftTypeConfig<NodeId = u64, Term = u64>,
     K: Carry,
+    D: SnapshotData,
 {
     async fn ask<A: Decode>(
         &mut self,
@@ -160,26 +206,47 @@ where
         // The engine drops the call at the hard limit. Until shortly before, a late answer counts.
         let within = option.hard_ttl() * 15 / 16;
         let answer = async {
-            let message = self.seal(term, message)?;
+            let notes = self
+                .observed()
+                .filter(|_| ask == Ask::Heartbeat)
+                .and_then(|it| it.heartbeat_notes());
+            let store = self.store;
+            let message = encode(term, &Noted(WithStore { message, store }, notes))?;
             let answer = self.carry.ask(self.to, ask, message, within).await?;
-            self.open(&answer)
+            Ok(self.open(&answer)?.0)
         };
         answer
             .await
             .map_err(|error| self.map_error(action, within, error))
     }
 
-    /// Encodes a request for the member's data folder.
-    fn seal(&self, term: u64, message: &impl Encode) -> Result<RaftMessage, SendError> {
-        let store = self.store;
-        Ok(encode(term, &WithStore { message, store })?)
+    /// Decodes a response. Also returns whether the member reads framed requests.
+    fn open<A: Decode>(&mut self, answer: &RaftMessage) -> Result<(A, bool), SendError> {
+        let Noted(WithStore { message, store }, notes) = decode(answer)?;
+        self.store = self.store.or(store);
+        let mut framing = lock(&self.shared.framing);
+        if notes.is_some() {
+            framing.insert(self.to);
+        } else {
+            framing.remove(&self.to);
+        }
+        Ok((message, notes.is_some()))
     }
 
-    /// Decodes a response.
-    fn open<A: Decode>(&mut self, answer: &RaftMessage) -> Result<A, SendError> {
-        let WithStore { message, store } = decode(answer)?;
-        self.store = self.store.or(store);
-        Ok(message)
+    fn reads_frames(&self) -> bool {
+        lock(&self.shared.framing).contains(&self.to)
+    }
+
+    fn observed(&self) -> Option<Arc<Observed>> {
+        self.carry.adapter_state()?.downcast().ok()
+    }
+
+    /// Logs that a request cannot be encoded, and returns an error after which the engine backs off.
+    fn unsendable(&self, cause: String) -> SendError {
+        if self.shared.unsendable_line.permit().is_some() {
+            tracing::error!(member = self.to, cause = %OneLine(&cause), "the replication to a member has stopped");
+        }
+        unreachable(&cause)
     }
 
     /// Requests a vote. If the data folder of this member or of the voter is in doubt, the vote counts only if all voters agree.
@@ -214,19 +281,28 @@ where
 
     const fn class(&self, action: RPCTypes) -> Class {
         match (action, self.purpose) {
-            (RPCTypes::Vote | RPCTypes::TransferLeader, _) => Class::Election,
             (RPCTypes::InstallSnapshot, _) => Class::Snapshot,
             (RPCTypes::AppendEntries, Purpose::Heartbeat) => Class::Heartbeat,
             (RPCTypes::AppendEntries, Purpose::Log) => Class::LogAppend,
+            _ => Class::Election,
         }
     }
 
     /// Converts an error of the transport into an error of the engine.
     fn map_error(&self, action: RPCTypes, within: Duration, error: SendError) -> RPCError<C> {
         if let SendError::Refused(status) = &error
-            && self.refused_line.permit().is_some()
+            && self.shared.refused_line.permit().is_some()
         {
             tracing::warn!(member = self.to, reason = %OneLine(status.message()), "a member refuses the requests of this one");
+        }
+        if let Some(observed) = self
+            .observed()
+            .filter(|_| self.class(action) >= Class::LogAppend)
+        {
+            let cause = error
+                .status()
+                .map_or_else(String::new, |it| it.message().to_owned());
+            observed.progress().failures.insert(self.to, cause);
         }
         match error {
             // A member that is known to be down will not answer sooner if the engine retries immediately.
@@ -250,18 +326,19 @@ where
     }
 }
 
-impl<C, K> RaftNetworkV2<C> for Client<C, K>
+impl<C, K, D> RaftNetworkV2<C> for Client<C, K, D>
 where
     C: RaftTypeConfig<NodeId = u64, Term = u64>,
     K: Carry,
+    D: SnapshotData,
 {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = D;
 
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<HeartbeatResult<C>, RPCError<C>> {
         let term = term::<C>(&request.vote);
         self.ask(
             Ask::Heartbeat,
@@ -271,13 +348,14 @@ where
             &option,
         )
         .await
+        .map(|it| to_heartbeat(it, &request))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
@@ -288,7 +366,12 @@ where
             // The engine passes its heartbeat interval, but does not enforce it here.
             let open_timeout = option.soft_ttl().max(self.carry.patience());
             let appends = Appends {
+                is_framed: self.reads_frames().then_some(true),
+                has_succeeded: false,
                 client: self,
+                unsent: None,
+                reached: None,
+                error: None,
                 input: Some(input),
                 // Opened with the first request, because the stream needs its term.
                 stream: None,
@@ -305,7 +388,7 @@ where
                     answer => Some((answer, Some(appends))),
                 }
             });
-            Ok(answers.boxed() as BoxStream<'s, _>)
+            Ok(answers.map(|it| it.map(to_append)).boxed() as BoxStream<'s, _>)
         }
         .boxed()
     }
@@ -329,7 +412,7 @@ where
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<C>,
-        snapshot: SnapshotOf<C, SnapshotFile>,
+        snapshot: SnapshotOf<C, D>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
@@ -337,11 +420,16 @@ where
         let within = option.hard_ttl();
         let term = term::<C>(&vote);
         let sent = async {
-            let head = self.seal(term, &(&vote, &snapshot.meta))?;
-            let answer = self
-                .carry
-                .snapshot(self.to, head, snapshot.snapshot)
-                .await?;
+            let head = write_snapshot::<C>(&vote, &snapshot.meta, self.reads_frames(), self.store);
+            let unsendable =
+                |cause| self.unsendable(format!("the snapshot cannot be sent: {cause}"));
+            let head = RaftMessage::new(term, head.map_err(unsendable)?);
+            let file = spawn_blocking(|| snapshot.snapshot.into_file())
+                .await
+                .map_err(io::Error::other)
+                .flatten();
+            let file = file.map_err(|error| unsendable(error.to_string()))?;
+            let answer = self.carry.snapshot(self.to, head, file).await?;
             let WithStore { message, .. } = decode(&answer)?;
             Ok(message)
         };
@@ -374,30 +462,60 @@ where
 /// Append stream that makes progress only while its responses are polled.
 ///
 /// No task drives it: dropping it must also drop the engine's request stream, which an old session must not poll again.
-struct Appends<'s, C: RaftTypeConfig, K: Carry, S> {
-    client: &'s mut Client<C, K>,
+struct Appends<'s, C: RaftTypeConfig, K: Carry, D, S> {
+    client: &'s mut Client<C, K, D>,
     /// Requests of the engine. `None` after their end.
     input: Option<S>,
     stream: Option<(Option<mpsc::Sender<RaftMessage>>, K::Appends)>,
-    /// Payload sizes of the unanswered requests.
-    sent: VecDeque<usize>,
+    /// Whether the member reads framed requests. A member of an earlier release may have been upgraded, so each stream asks it again.
+    is_framed: Option<bool>,
+    /// The request of which parts remain to be sent.
+    unsent: Option<Splitter<C>>,
+    /// What the member has stored of a request. The engine gets one response per request, so it learns this only if the rest fails.
+    reached: Option<Option<LogIdOf<C>>>,
+    /// The error that ends the stream after the pending responses.
+    error: Option<SendError>,
+    has_succeeded: bool,
+    /// The unanswered parts.
+    sent: VecDeque<Sent<C>>,
     sent_bytes: usize,
     /// Time limit for opening the stream. The implementation of [`Carry`] limits the time for responses.
     open_timeout: Duration,
 }
 
-impl<C, K, S> Appends<'_, C, K, S>
+struct Sent<C: RaftTypeConfig> {
+    bytes: usize,
+    last: Option<LogIdOf<C>>,
+    ends_request: bool,
+}
+
+impl<C, K, D, S> Appends<'_, C, K, D, S>
 where
     C: RaftTypeConfig<NodeId = u64, Term = u64>,
     K: Carry,
+    D: SnapshotData,
     S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
 {
     async fn next(&mut self) -> Option<Result<StreamAppendResult<C>, RPCError<C>>> {
         loop {
-            let has_room = self.sent.len() < IN_FLIGHT && self.sent_bytes < IN_FLIGHT_BYTES;
+            let window = if self.is_framed.is_some() {
+                IN_FLIGHT
+            } else {
+                1
+            };
+            let has_room = self.sent.len() < window
+                && self.sent_bytes < IN_FLIGHT_BYTES
+                && self.error.is_none();
+            if has_room && let Some(unsent) = self.unsent.take() {
+                self.error = self.send(unsent).await.err();
+                continue;
+            }
             let wants = self.input.is_some() && has_room;
             if !wants && self.sent.is_empty() {
-                return None;
+                if let Some(reached) = self.reached.take() {
+                    return Some(Ok(Ok(reached)));
+                }
+                return self.error.take().map(|error| Err(self.map_error(error)));
             }
             let is_busy = !self.sent.is_empty();
             let request = match &mut self.input {
@@ -418,13 +536,20 @@ where
             tokio::select! {
                 // Responses are processed first, because they free room for requests.
                 biased;
-                answer = answer => return self.process_response(answer),
-                request = request => match request {
-                    Some(request) => {
-                        if let Err(error) = self.send(request).await {
-                            return Some(Err(self.map_error(error)));
+                answer = answer => match answer {
+                    // The engine then opens a new stream.
+                    None if self.sent.is_empty() => return None,
+                    answer => match self.process_response(answer) {
+                        Ok(Some(result)) => return Some(Ok(result)),
+                        Ok(None) => {}
+                        Err(error) => {
+                            self.sent.clear();
+                            self.error = Some(error);
                         }
-                    }
+                    },
+                },
+                request = request => match request {
+                    Some(request) => self.unsent = Some(Splitter::new(request)),
                     None => {
                         self.input = None;
                         // Signals the end to the member, which then sends the remaining responses.
@@ -437,8 +562,12 @@ where
         }
     }
 
-    async fn send(&mut self, request: AppendEntriesRequest<C>) -> Result<(), SendError> {
-        let message = self.client.seal(term::<C>(&request.vote), &request)?;
+    /// Sends the next part of a request.
+    async fn send(&mut self, mut unsent: Splitter<C>) -> Result<(), SendError> {
+        let payload = unsent
+            .next(self.is_framed, self.client.store)
+            .map_err(|cause| self.client.unsendable(cause))?;
+        let message = RaftMessage::new(term::<C>(&unsent.request.vote), payload);
         let bytes = message.payload.len();
         if self.stream.is_none() {
             let (requests, receiver) = mpsc::channel(IN_FLIGHT);
@@ -456,26 +585,42 @@ where
         if !sent {
             return Err(stream_ended());
         }
-        self.sent.push_back(bytes);
+        self.sent.push_back(Sent {
+            bytes,
+            last: unsent.reached(),
+            ends_request: unsent.is_done(),
+        });
+        self.unsent = Some(unsent).filter(|it| !it.is_done());
         self.sent_bytes += bytes;
         Ok(())
     }
 
-    /// Processes a response. Returns `None` if the stream has ended without an unanswered request. The engine then opens a new stream.
+    /// Processes the response to a part. Returns the response for the engine, if the part decides its request.
     fn process_response(
         &mut self,
         answer: Option<Result<RaftMessage, SendError>>,
-    ) -> Option<Result<StreamAppendResult<C>, RPCError<C>>> {
-        if answer.is_none() && self.sent.is_empty() {
-            return None;
+    ) -> Result<Option<StreamAppendResult<C>>, SendError> {
+        let (result, is_framed) = self
+            .client
+            .open::<StreamAppendResult<C>>(&answer.ok_or_else(stream_ended)??)?;
+        self.is_framed = Some(is_framed);
+        let Ok(reached) = result else {
+            return Ok(Some(result));
+        };
+        // A member that cannot read an entry acknowledges those before it. Its error follows.
+        let is_complete = self.sent.front().is_some_and(|it| reached >= it.last);
+        self.reached = Some(reached);
+        let Some(part) = is_complete.then(|| self.sent.pop_front()).flatten() else {
+            return Ok(None);
+        };
+        self.sent_bytes -= part.bytes;
+        if part.ends_request
+            && !std::mem::replace(&mut self.has_succeeded, true)
+            && let Some(observed) = self.client.observed()
+        {
+            observed.progress().failures.remove(&self.client.to);
         }
-        if let Some(bytes) = self.sent.pop_front() {
-            self.sent_bytes -= bytes;
-        }
-        let answer = answer
-            .unwrap_or_else(|| Err(stream_ended()))
-            .and_then(|answer| self.client.open(&answer));
-        Some(answer.map_err(|error| self.map_error(error)))
+        Ok(self.reached.take_if(|_| part.ends_request).map(Ok))
     }
 
     fn map_error(&self, error: SendError) -> RPCError<C> {
@@ -495,7 +640,7 @@ fn stream_ended() -> SendError {
     SendError::Failed(Status::aborted("the append stream has ended"))
 }
 
-impl<C, K> fmt::Debug for Clients<C, K> {
+impl<C, K, D> fmt::Debug for Clients<C, K, D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Clients")
             .field("me", &self.me)
@@ -503,7 +648,7 @@ impl<C, K> fmt::Debug for Clients<C, K> {
     }
 }
 
-impl<C, K> fmt::Debug for Client<C, K> {
+impl<C, K, D> fmt::Debug for Client<C, K, D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client")
             .field("me", &self.me)
@@ -517,7 +662,7 @@ fn term<C: RaftTypeConfig<Term = u64>>(vote: &VoteOf<C>) -> u64 {
     vote.leader_id().term()
 }
 
-/// Maximum number of unanswered append requests per member. The engine fills each with the available entries, up to 1 MiB.
+/// Maximum number of unanswered append requests per member. Each contains the available entries, up to about 1 MiB.
 const IN_FLIGHT: usize = 64;
 
 /// Maximum size of unanswered append requests in bytes, after which no more requests are taken. The last request may exceed it.

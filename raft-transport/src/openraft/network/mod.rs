@@ -8,6 +8,7 @@
 
 mod carry;
 mod client;
+mod source;
 
 pub use carry::Carry;
 pub use client::{Client, Clients};

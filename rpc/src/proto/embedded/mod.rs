@@ -6,9 +6,9 @@ mod meter;
 mod nulled;
 mod wrapper;
 
-pub use cbor::Cbor;
 #[cfg(feature = "transcode")]
 pub(crate) use cbor::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
+pub use cbor::{Cbor, read_stored, write_stored};
 pub(crate) use meter::lend;
 pub(crate) use wrapper::EMBEDDED;
 #[cfg(feature = "json")]

@@ -11,6 +11,7 @@ mod protobuf;
 mod serde;
 mod traits;
 
+pub(crate) use self::serde::with_absent_fields;
 pub use self::serde::{read_struct, read_variant, write_struct, write_variant};
 pub use protobuf::{merge, put, take, take_variant};
 pub(crate) use traits::field_functions;

@@ -1,7 +1,8 @@
 //! Records in the data model of serde. The result in every format equals that of serde's derives.
 
-use std::{fmt, marker::PhantomData};
+use std::{cell::Cell, fmt, marker::PhantomData};
 
+use bytes::Bytes;
 use serde::{
     Deserializer, Serialize, Serializer,
     de::{Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor},
@@ -10,6 +11,7 @@ use serde::{
 
 use super::{
     super::{
+        decode::Input,
         serial::{Position, Written},
         via::{Put, Sent, Via},
     },
@@ -77,6 +79,33 @@ pub fn read_variant<'de, const N: u32, M: Record<N>, A: VariantAccess<'de>>(
         return input.tuple_variant(M::LAYOUT.fields.len(), RecordVisitor(PhantomData));
     }
     input.struct_variant(M::LAYOUT.fields, RecordVisitor(PhantomData))
+}
+
+thread_local! {
+    static ALLOWS_ABSENT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `read`, in which a missing field has the same value as in protobuf. Otherwise it is an error, as with serde's derives.
+pub(crate) fn with_absent_fields<T>(read: impl FnOnce() -> T) -> T {
+    struct Restore(bool);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            ALLOWS_ABSENT.set(self.0);
+        }
+    }
+
+    let _restore = Restore(ALLOWS_ABSENT.replace(true));
+    read()
+}
+
+/// Fills the slot of a missing field, or returns the error.
+#[cold]
+fn absent<T, V: Via<T>, E: Error>(slot: &mut Option<T>, name: &'static str) -> Option<E> {
+    if ALLOWS_ABSENT.get() {
+        *slot = V::absent(&mut Input::new(&Bytes::new())).ok();
+    }
+    slot.is_none().then(|| E::missing_field(name))
 }
 
 /// A format, the position of the next field, and the first error.
@@ -189,7 +218,7 @@ impl<'de, A: SeqAccess<'de>> Source<'de> for Cursor<List<A>, A::Error> {
         let Some(name) = self.advance() else { return };
         match self.format.0.next_element::<Sent<V, T>>() {
             Ok(Some(field)) => *slot = Some(field.0),
-            Ok(None) => self.error = Some(Error::missing_field(name)),
+            Ok(None) => self.error = absent::<T, V, _>(slot, name),
             Err(error) => self.error = Some(error),
         }
     }
@@ -235,7 +264,7 @@ impl<'de, A: MapAccess<'de>> Source<'de> for Cursor<Map<A>, A::Error> {
         if let Some(name) = self.advance()
             && slot.is_none()
         {
-            self.error = Some(Error::missing_field(name));
+            self.error = absent::<T, V, _>(slot, name);
         }
     }
 

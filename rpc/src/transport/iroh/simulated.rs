@@ -28,6 +28,7 @@ use super::{
 use crate::{
     call::Peer,
     connection::NetworkPath,
+    dispatch::Connect,
     link::{
         Broken, CloseCode, Connection, Link, LivenessConfig, Packets, RecvHalf, SendHalf,
         StreamCode,
@@ -53,8 +54,11 @@ pub(crate) struct SimulatedConnector {
     pub(crate) offer: Option<Offer>,
 }
 
-impl SimulatedConnector {
-    pub(crate) async fn connect(&self, peer: &IrohPeer) -> Result<Connection<SimulatedLink>> {
+impl Connect for SimulatedConnector {
+    type Peer = IrohPeer;
+    type Connection = Connection<SimulatedLink>;
+
+    async fn connect(&self, peer: &IrohPeer) -> Result<Connection<SimulatedLink>> {
         let limit = match self.offer {
             Some(_) => CONNECT_TIMEOUT * 2,
             None => self.liveness.timeout.clamp(CONNECT_TIMEOUT, OUTAGE_TIMEOUT),
@@ -83,6 +87,20 @@ impl SimulatedConnector {
         connection.hello().await.map(|()| connection)
     }
 
+    async fn closed(connection: &Self::Connection) -> Status {
+        connection.unfit().await
+    }
+
+    fn max_calls(connection: &Self::Connection) -> usize {
+        connection.max_calls()
+    }
+
+    fn is_silent(connection: &Self::Connection) -> bool {
+        connection.is_silent()
+    }
+}
+
+impl SimulatedConnector {
     async fn open(&self, peer: &IrohPeer) -> Result<SimulatedLink, String> {
         let (began, keys) = (
             Instant::now(),

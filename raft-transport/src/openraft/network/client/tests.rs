@@ -325,7 +325,7 @@ impl Carry for Silent {
 async fn a_member_that_stays_silent_is_unreachable() {
     for is_down in [false, true] {
         let clients = Clients::<C0, _>::over(1, Silent(is_down));
-        let mut client = clients.client(2, None, Purpose::Log);
+        let mut client = clients.client(2, &BasicNode::default(), Purpose::Log);
         let is_told = |error: &RPCError<C0>| match error {
             RPCError::Unreachable(_) => is_down,
             RPCError::Timeout(_) => !is_down,

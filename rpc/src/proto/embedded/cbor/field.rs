@@ -72,14 +72,14 @@ impl<T: Serialize + DeserializeOwned> Via<T> for Cbor {
 }
 
 pub(crate) fn to_cbor<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    let mut writer = Writer::default();
+    let mut writer = <Writer>::default();
     writer.bytes.reserve(FIRST_BYTES);
     value.serialize(&mut writer)?;
     Ok(writer.bytes)
 }
 
 /// Decodes a value within the budget that the caller has lent.
-fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub(super) fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let mut reader = Reader::new(bytes, LikeJson::default());
     let mut value = read(&mut reader);
     if reader.is_in_doubt {
@@ -105,7 +105,7 @@ fn confirmed<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, DecodeError> {
     let written = |value: &T| {
-        let mut writer = Writer::default();
+        let mut writer = <Writer>::default();
         // A value that cannot be written again is compared as far as it was written.
         let _ = value.serialize(&mut writer);
         // The sum stands for the value, and does not depend on the order of a map.

@@ -26,6 +26,9 @@ pub(super) const BREAK: u8 = 0xff;
 /// Marks a `Some` around a value that is written as `null`. This is the tag 55799, which other decoders skip (section 3.4.6).
 pub(super) const SOME: [u8; 3] = [TAG | 25, 0xd9, 0xf7];
 
+/// Stands before the name of a stored field that has its default value. This is the same tag.
+pub(super) const DEFAULT: [u8; 3] = SOME;
+
 /// Returns whether these bytes begin with `null` or with a `Some` around it.
 #[inline]
 pub(super) fn is_nullish(bytes: &[u8]) -> bool {

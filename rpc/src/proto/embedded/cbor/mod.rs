@@ -8,9 +8,12 @@
 
 mod field;
 mod head;
+mod loss;
 mod read;
+mod stored;
 mod write;
 
 pub use field::Cbor;
 #[cfg(feature = "transcode")]
 pub(crate) use field::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
+pub use stored::{read_stored, write_stored};

@@ -3,7 +3,7 @@
 use serde::{
     Deserialize as _, Deserializer,
     de::{
-        DeserializeSeed, MapAccess, SeqAccess, Visitor,
+        DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor,
         value::{BorrowedStrDeserializer, MapAccessDeserializer, SeqDeserializer},
     },
 };
@@ -57,6 +57,16 @@ impl<'de> Reader<'de> {
             [] => Ok(()),
             _ => Err(DecodeError::malformed("bytes are left after the value")),
         }
+    }
+
+    /// Returns the encoded items of an array, or the keys and values of a map. The caller has checked the depth.
+    pub(super) fn into_items(mut self) -> impl Iterator<Item = &'de [u8]> {
+        let _ = self.argument();
+        std::iter::from_fn(move || {
+            let before = Some(self.rest).filter(|it| !it.is_empty())?;
+            IgnoredAny::deserialize(&mut self).ok()?;
+            Some(&before[..before.len() - self.rest.len()])
+        })
     }
 
     /// Returns the first byte of the next item.

@@ -1,5 +1,7 @@
 //! [`Writer`]: encodes the data model of serde as CBOR.
 
+use std::{any::type_name, panic::Location};
+
 use serde::{Serialize, Serializer, ser};
 
 use super::head::{
@@ -13,12 +15,45 @@ type Result<T = ()> = std::result::Result<T, Error>;
 type Name = &'static str;
 
 #[derive(Default)]
-pub(super) struct Writer {
+pub(super) struct Writer<E = ()> {
     pub(super) bytes: Vec<u8>,
     pub(super) extras: Extras,
+    pub(super) editor: E,
 }
 
-impl Writer {
+/// Changes the fields of structs after they were written.
+pub(super) trait Editor {
+    /// What the editor knows about the struct that is being written.
+    type Struct;
+
+    fn open(&self, name: Name, variant: Name) -> Self::Struct;
+
+    /// Edits the field at the end of `bytes`. Returns `false` if it has removed the field.
+    fn edit(&mut self, of: &mut Self::Struct, field: Field, bytes: &mut Vec<u8>) -> bool;
+}
+
+/// A field that was written.
+pub(super) struct Field {
+    pub(super) name: Name,
+    pub(super) type_name: Name,
+    pub(super) written_by: &'static Location<'static>,
+    pub(super) key_at: usize,
+    pub(super) value_at: usize,
+}
+
+impl Editor for () {
+    type Struct = ();
+
+    #[inline]
+    fn open(&self, _: Name, _: Name) {}
+
+    #[inline]
+    fn edit(&mut self, (): &mut (), _: Field, _: &mut Vec<u8>) -> bool {
+        true
+    }
+}
+
+impl<E: Editor> Writer<E> {
     #[inline]
     fn head(&mut self, major: u8, argument: u64) {
         if argument < 24 {
@@ -83,11 +118,12 @@ impl Writer {
     }
 
     #[inline]
-    fn open(&mut self, major: u8, announced: usize) -> Result<Parts<'_>> {
+    fn open(&mut self, major: u8, announced: usize, names: [Name; 2]) -> Result<Parts<'_, E>> {
         let start = self.bytes.len();
         self.head(major, announced as u64);
         Ok(Parts {
             head: start..self.bytes.len(),
+            of: self.editor.open(names[0], names[1]),
             writer: self,
             announced,
             count: 0,
@@ -96,7 +132,7 @@ impl Writer {
 
     #[cold]
     fn correct_head(&mut self, head: std::ops::Range<usize>, count: usize) {
-        let mut correct = Self::default();
+        let mut correct = <Writer>::default();
         correct.head(self.bytes[head.start] & MAJOR, count as u64);
         self.bytes.splice(head, correct.bytes);
     }
@@ -114,17 +150,17 @@ macro_rules! scalars {
 }
 
 macro_rules! containers {
-    ($($type:ident: $method:ident($($argument:tt: $of:ty),*) => $major:ident, $len:expr $(, $variant:ident)?;)*) => {$(
-        type $type = Parts<'a>;
+    ($($type:ident: $method:ident($($argument:tt: $of:ty),*) => $major:ident, $len:expr, $names:expr $(, $variant:ident)?;)*) => {$(
+        type $type = Parts<'a, E>;
 
         #[inline]
-        fn $method(self, $($argument: $of),*) -> Result<Parts<'a>> {
-            self$(.variant($variant))?.open($major, $len)
+        fn $method(self, $($argument: $of),*) -> Result<Parts<'a, E>> {
+            self$(.variant($variant))?.open($major, $len, $names)
         }
     )*};
 }
 
-impl<'a> Serializer for &'a mut Writer {
+impl<'a, E: Editor> Serializer for &'a mut Writer<E> {
     type Ok = ();
     type Error = Error;
 
@@ -146,13 +182,13 @@ impl<'a> Serializer for &'a mut Writer {
     }
 
     containers! {
-        SerializeSeq: serialize_seq(len: Option<usize>) => ARRAY, len.unwrap_or(0);
-        SerializeTuple: serialize_tuple(len: usize) => ARRAY, len;
-        SerializeTupleStruct: serialize_tuple_struct(_: Name, len: usize) => ARRAY, len;
-        SerializeTupleVariant: serialize_tuple_variant(_: Name, _: u32, name: Name, len: usize) => ARRAY, len, name;
-        SerializeMap: serialize_map(len: Option<usize>) => MAP, len.unwrap_or(0);
-        SerializeStruct: serialize_struct(_: Name, len: usize) => MAP, len;
-        SerializeStructVariant: serialize_struct_variant(_: Name, _: u32, name: Name, len: usize) => MAP, len, name;
+        SerializeSeq: serialize_seq(len: Option<usize>) => ARRAY, len.unwrap_or(0), [""; 2];
+        SerializeTuple: serialize_tuple(len: usize) => ARRAY, len, [""; 2];
+        SerializeTupleStruct: serialize_tuple_struct(_: Name, len: usize) => ARRAY, len, [""; 2];
+        SerializeTupleVariant: serialize_tuple_variant(_: Name, _: u32, name: Name, len: usize) => ARRAY, len, [""; 2], name;
+        SerializeMap: serialize_map(len: Option<usize>) => MAP, len.unwrap_or(0), [""; 2];
+        SerializeStruct: serialize_struct(of: Name, len: usize) => MAP, len, [of, ""];
+        SerializeStructVariant: serialize_struct_variant(of: Name, _: u32, name: Name, len: usize) => MAP, len, [of, name], name;
     }
 
     #[inline]
@@ -200,8 +236,9 @@ impl<'a> Serializer for &'a mut Writer {
 
 /// An array or a map. Its parts are counted, because a flattened struct announces no length, and JSON lets a handwritten `Serialize`
 /// announce a wrong one.
-pub(super) struct Parts<'a> {
-    writer: &'a mut Writer,
+pub(super) struct Parts<'a, E: Editor> {
+    writer: &'a mut Writer<E>,
+    of: E::Struct,
     head: std::ops::Range<usize>,
     announced: usize,
     count: usize,
@@ -209,16 +246,26 @@ pub(super) struct Parts<'a> {
 
 macro_rules! parts {
     ($($trait:ident { $($method:ident($($name:ident)?) counts $count:literal)+ })*) => {$(
-        impl ser::$trait for Parts<'_> {
+        impl<E: Editor> ser::$trait for Parts<'_, E> {
             type Ok = ();
             type Error = Error;
 
             // Inlined, so that the length of a name is a constant.
             $(#[inline(always)]
+            #[track_caller]
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result {
                 self.count += $count;
-                $(self.writer.string(TEXT, $name.as_bytes());)?
-                value.serialize(&mut *self.writer)
+                $(
+                    let key_at = self.writer.bytes.len();
+                    self.writer.string(TEXT, $name.as_bytes());
+                    let value_at = self.writer.bytes.len();
+                )?
+                value.serialize(&mut *self.writer)?;
+                $(
+                    let field = Field { name: $name, type_name: type_name::<T>(), written_by: Location::caller(), key_at, value_at };
+                    self.count -= usize::from(!self.writer.editor.edit(&mut self.of, field, &mut self.writer.bytes));
+                )?
+                Ok(())
             })+
 
             #[inline]

@@ -1,0 +1,165 @@
+//! One entry of the log, as it is stored and sent. The log or the request knows its length.
+//!
+//! ```text
+//! | log id | kind (1 byte) | content |
+//! ```
+//!
+//! | kind | content |
+//! |--:|---|
+//! | 0 | none: the entry is blank |
+//! | 1 | a command in postcard |
+//! | 2 | a membership of `BasicNode`s |
+//! | 3 | a command in CBOR |
+//! | 4, 5 | any other entry of an application's own types, in postcard or in CBOR |
+//!
+//! The kinds 0 to 2 are the entries of the releases up to 0.1.1. postcard identifies fields and variants by their position, so only CBOR lets
+//! a type change.
+
+use std::any::Any;
+
+use blixard_rpc::proto::{read_stored, write_stored};
+use openraft::{
+    EntryPayload, RaftTypeConfig,
+    entry::RaftEntry,
+    impls,
+    type_config::alias::{CommittedLeaderIdOf, EntryPayloadOf, LogIdOf},
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    engine,
+    part::{EntryPart, Part},
+};
+
+/// Encoding of the application's values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Cbor,
+    Postcard,
+}
+
+/// Appends an entry to `out`. Returns the entry as other members will read it.
+///
+/// A value that the preferred encoding cannot carry within `max_bytes` gets the other one. After an error, `out` may end with a part of the
+/// entry.
+pub(crate) fn write<C: RaftTypeConfig>(
+    entry: &C::Entry,
+    preferred: Encoding,
+    max_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Result<C::Entry, String> {
+    let any: &dyn Any = entry;
+    let command = match any
+        .downcast_ref::<impls::Entry<CommittedLeaderIdOf<C>, EntryPayloadOf<C>>>()
+        .map(|it| &it.payload)
+    {
+        Some(EntryPayload::Normal(command)) => Some(command),
+        _ if any.is::<engine::Entry<C::D>>() => return write_unframed::<C>(entry, out),
+        _ => None,
+    };
+    put(&Part(&entry.log_id()), out)?;
+    let start = out.len();
+    let mut attempt = |encoding| {
+        out.truncate(start);
+        let is_cbor = encoding == Encoding::Cbor;
+        let Some(command) = command else {
+            out.push(if is_cbor { WHOLE_CBOR } else { WHOLE_POSTCARD });
+            return write_value(entry, encoding, max_bytes, out);
+        };
+        out.push(if is_cbor {
+            COMMAND_CBOR
+        } else {
+            COMMAND_POSTCARD
+        });
+        write_value(command, encoding, max_bytes, out)
+            .map(|it| C::Entry::new_normal(entry.log_id(), it))
+    };
+    let other = match preferred {
+        Encoding::Cbor => Encoding::Postcard,
+        Encoding::Postcard => Encoding::Cbor,
+    };
+    attempt(preferred).or_else(|cause| attempt(other).map_err(|_| cause))
+}
+
+/// Appends an entry as the releases up to 0.1.1 send it, and checks that it can be read back.
+pub(crate) fn write_unframed<C: RaftTypeConfig>(
+    entry: &C::Entry,
+    out: &mut Vec<u8>,
+) -> Result<C::Entry, String> {
+    let start = out.len();
+    put(&EntryPart::<C, _>::new(entry), out)?;
+    exactly::<EntryPart<C, C::Entry>>(&out[start..]).map(|it| it.0)
+}
+
+/// Appends a value of the application, and reads it back.
+pub(crate) fn write_value<T>(
+    value: &T,
+    encoding: Encoding,
+    max_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Result<T, String>
+where
+    T: Serialize + DeserializeOwned + 'static,
+{
+    let start = out.len();
+    let read = match encoding {
+        Encoding::Cbor => write_stored(value, out),
+        Encoding::Postcard => put(value, out).and_then(|()| exactly(&out[start..])),
+    };
+    let bytes = out.len() - start;
+    if bytes > max_bytes {
+        return Err(format!(
+            "it is too large: its {bytes} bytes exceed `MAX_COMMAND_BYTES`, a fixed limit of about 10 MiB; split the command"
+        ));
+    }
+    read.map_err(|cause| format!("its type cannot read it back: {cause}"))
+}
+
+/// Reads an entry completely.
+pub(crate) fn read<C: RaftTypeConfig>(bytes: &[u8]) -> Result<C::Entry, String> {
+    let (log_id, rest) = log_id::<C>(bytes)?;
+    let entry = match rest {
+        [COMMAND_CBOR, content @ ..] => {
+            return Ok(C::Entry::new_normal(log_id, read_stored(content)?));
+        }
+        [COMMAND_POSTCARD, content @ ..] => {
+            return Ok(C::Entry::new_normal(log_id, exactly(content)?));
+        }
+        [WHOLE_CBOR, content @ ..] => read_stored(content)?,
+        [WHOLE_POSTCARD, content @ ..] => exactly(content)?,
+        [BLANK | MEMBERS, ..] => exactly::<EntryPart<C, C::Entry>>(bytes)?.0,
+        _ => return Err("it has the format of a later release".to_owned()),
+    };
+    Some(entry)
+        .filter(|it| it.log_id() == log_id)
+        .ok_or_else(|| "its type reads another log id".to_owned())
+}
+
+/// Returns the log id of an entry, and the bytes after it.
+pub(crate) fn log_id<C: RaftTypeConfig>(bytes: &[u8]) -> Result<(LogIdOf<C>, &[u8]), String> {
+    let (Part(log_id), rest) =
+        postcard::take_from_bytes(bytes).map_err(|error| error.to_string())?;
+    Ok((log_id, rest))
+}
+
+/// Appends a value in postcard.
+pub(crate) fn put(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), String> {
+    postcard::to_io(value, out)
+        .map(drop)
+        .map_err(|error| error.to_string())
+}
+
+fn exactly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        Ok((_, rest)) => Err(format!("{} bytes of postcard are left over", rest.len())),
+        Err(error) => Err(format!("postcard does not fit the type: {error}")),
+    }
+}
+
+const BLANK: u8 = 0;
+const COMMAND_POSTCARD: u8 = 1;
+const MEMBERS: u8 = 2;
+const COMMAND_CBOR: u8 = 3;
+const WHOLE_POSTCARD: u8 = 4;
+const WHOLE_CBOR: u8 = 5;

@@ -1,0 +1,144 @@
+//! Requests between members whose commands differ, in both forms.
+
+use std::{fmt, io};
+
+use proptest::{prelude::*, test_runner::RngSeed};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::*;
+use crate::openraft::{Machine, State, Types, format::engine};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Command<T>(T);
+
+impl<T> fmt::Display for Command<T> {
+    fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Ok(())
+    }
+}
+
+trait Value: Clone + fmt::Debug + Serialize + DeserializeOwned + Send + Sync + 'static {}
+
+impl<T: Clone + fmt::Debug + Serialize + DeserializeOwned + Send + Sync + 'static> Value for T {}
+
+impl<T: Value> Machine for Command<T> {
+    type Command = Self;
+    type Answer = ();
+
+    fn apply(&self, _: &mut State<'_>, _: Self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+type With<T> = Types<Command<T>>;
+
+fn request<T: Value>(commands: &[T]) -> Splitter<With<T>> {
+    let id = |index| engine::LogId::new_term_index(1, index);
+    Splitter::new(AppendEntriesRequest {
+        vote: engine::Vote::new_committed(1, 2),
+        prev_log_id: Some(id(4)),
+        entries: commands
+            .iter()
+            .zip(5..)
+            .map(|(it, at)| RaftEntry::new_normal(id(at), Command(it.clone())))
+            .collect(),
+        leader_commit: Some(id(3)),
+    })
+}
+
+/// Checks that a member with the command `R` takes neither an entry nor a wrong commit index.
+fn check_refused<S: Value, R: Value>(commands: &[S]) {
+    for (is_framed, store) in [false, true]
+        .into_iter()
+        .flat_map(|it| [(it, None), (it, Some([7; 16].into()))])
+    {
+        let bytes = request(commands).next(Some(is_framed), store).unwrap();
+        let (WithStore { message, .. }, unreadable) =
+            read_entries::<With<R>>(&bytes, None).unwrap();
+        assert_eq!(
+            (message.entries.len(), unreadable.map(|it| it.index)),
+            (0, Some(5))
+        );
+        assert!(message.leader_commit.is_none_or(|it| it.index == 3));
+    }
+}
+
+#[test]
+fn both_forms_keep_their_bytes() {
+    let (commands, store) = (["a".to_owned()], Some([7; 16].into()));
+    let framed = request(&commands).next(Some(true), None).unwrap();
+    assert_eq!(
+        framed[10..],
+        [
+            1, 1, 2, 1, 1, 1, 4, 1, 1, 3, 0, 0, 0, 0, 5, 1, 5, 3, 0x61, b'a'
+        ]
+    );
+    assert!(
+        AppendEntriesRequest::<With<String>>::from_bytes(&framed).is_err(),
+        "earlier releases refuse it"
+    );
+    let released = WithStore {
+        message: request(&commands).request,
+        store,
+    };
+    assert_eq!(
+        request(&commands).next(Some(false), store).unwrap(),
+        released.to_bytes().unwrap()
+    );
+}
+
+#[test]
+fn an_unreadable_entry_that_a_snapshot_contains_is_skipped() {
+    let bytes = request(&[1, 2]).next(Some(true), None).unwrap();
+    let (read, unreadable) = read_entries::<With<String>>(&bytes, Some(5)).unwrap();
+    assert_eq!(
+        (read.message.entries.len(), unreadable.unwrap().index),
+        (1, 6)
+    );
+}
+
+#[test]
+fn parts_fit_the_limit_and_follow_each_other() {
+    let commands = [
+        700 << 10,
+        700 << 10,
+        9000,
+        crate::openraft::MAX_COMMAND_BYTES - 8,
+        1,
+    ]
+    .map(|it| "x".repeat(it));
+    for is_framed in [false, true] {
+        let (mut splitter, mut parts) = (request(&commands), Vec::new());
+        while !splitter.is_done() {
+            let bytes = splitter.next(Some(is_framed), None).unwrap();
+            assert!(bytes.len() <= MAX_PAYLOAD_BYTES);
+            let part = read_entries::<With<String>>(&bytes, None)
+                .unwrap()
+                .0
+                .message;
+            parts.push((first_index(&part), part.entries.len()));
+        }
+        assert_eq!(parts, [(5, 2), (7, 1), (8, 1), (9, 1)]);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_further_or_missing_field_is_noticed(commands in prop::collection::vec((0..9_u64, prop::option::of(0..9_u64)), 1..4)) {
+        check_refused::<_, (u64,)>(&commands);
+        let shorter = Vec::from_iter(commands.iter().map(|it| (it.0,)));
+        check_refused::<_, (u64, u64)>(&shorter);
+        check_refused::<_, (u64, Option<u64>)>(&shorter);
+    }
+
+    #[test]
+    fn no_bytes_of_a_command_change_the_request(content: [u8; 9]) {
+        let mut bytes = request(&[u64::MAX]).next(Some(true), None).unwrap();
+        *bytes.last_chunk_mut().unwrap() = content;
+        let (read, unreadable) = read_entries::<With<Vec<Option<u8>>>>(&bytes, None).unwrap();
+        prop_assert_eq!(read.message.leader_commit.unwrap().index, 3);
+        prop_assert_eq!(read.message.entries.is_empty(), unreadable.is_some());
+    }
+}

@@ -1,0 +1,94 @@
+//! The entries in `log.redb`: their format, the migration to it, and commands that must not enter the log.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::Path,
+    sync::{Arc, Mutex},
+};
+
+use blixard_services::redb_stamp::{self, Format};
+use openraft::RaftTypeConfig;
+use redb::{Database, ReadableTable as _};
+
+use super::{
+    format::entry::{self, Encoding},
+    log_writer::LOG,
+    machine::MAX_COMMAND_BYTES,
+    state::broken,
+};
+
+/// Entries whose commands the log has replaced by blanks, and that are not applied yet.
+///
+/// The engine's `client_write` cannot refuse a command, and an error of the log would stop the engine. The engine replicates and applies only
+/// what it reads from the log, so all members see the blank. The state machine then drops the responder, which fails that one write.
+pub(super) type Refused<L> = Arc<Mutex<BTreeSet<L>>>;
+
+pub(super) fn decode<C: RaftTypeConfig>(index: u64, bytes: &[u8]) -> io::Result<C::Entry> {
+    entry::read::<C>(bytes).map_err(|cause| {
+        let problem = format!("entry {index} of the log cannot be read: {cause}: start the member with the commands that it had when it stored the entry");
+        io::Error::new(io::ErrorKind::InvalidData, problem)
+    })
+}
+
+/// Encodes an entry that the cluster has accepted, whatever its size.
+pub(super) fn encode<C: RaftTypeConfig>(
+    entry: &C::Entry,
+    encoding: Encoding,
+) -> Result<(C::Entry, Vec<u8>), String> {
+    encode_within::<C>(entry, encoding, usize::MAX)
+}
+
+/// Encodes a new entry of this leader.
+pub(super) fn encode_new<C: RaftTypeConfig>(
+    entry: &C::Entry,
+    encoding: Encoding,
+) -> Result<(C::Entry, Vec<u8>), String> {
+    encode_within::<C>(entry, encoding, MAX_COMMAND_BYTES)
+}
+
+fn encode_within<C: RaftTypeConfig>(
+    entry: &C::Entry,
+    encoding: Encoding,
+    max_bytes: usize,
+) -> Result<(C::Entry, Vec<u8>), String> {
+    let mut bytes = Vec::with_capacity(FIRST_BYTES);
+    Ok((
+        entry::write::<C>(entry, encoding, max_bytes, &mut bytes)?,
+        bytes,
+    ))
+}
+
+/// Converts the commands of a log to CBOR, so that their type can change afterwards. After an error or a crash, the migration can be repeated.
+pub(super) fn migrate<C: RaftTypeConfig>(database: &Database, path: &Path) -> io::Result<()> {
+    let writing = database.begin_write().map_err(broken)?;
+    let mut log = writing.open_table(LOG).map_err(broken)?;
+    let mut next = 0;
+    loop {
+        let found = log
+            .range(next..)
+            .map_err(broken)?
+            .next()
+            .transpose()
+            .map_err(broken)?;
+        let Some((index, entry)) =
+            found.map(|(index, bytes)| (index.value(), decode::<C>(index.value(), bytes.value())))
+        else {
+            break;
+        };
+        let (_, bytes) = encode::<C>(&entry?, Encoding::Cbor).map_err(broken)?;
+        log.insert(index, bytes.as_slice()).map_err(broken)?;
+        next = index + 1;
+    }
+    drop(log);
+    writing.commit().map_err(broken)?;
+    redb_stamp::stamp(database, path, SECOND_FORMAT, None)
+}
+
+/// Format of a log whose commands are in CBOR.
+pub(super) const SECOND_FORMAT: Format = Format {
+    version: 2,
+    release: "0.1.2",
+};
+
+const FIRST_BYTES: usize = 128;
