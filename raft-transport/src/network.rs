@@ -327,9 +327,8 @@ impl Link {
         if let Some(grpc) = &self.grpc {
             (grpc.redial)(are_dead);
         }
-        if are_dead {
-            self.end_streams();
-        }
+        #[cfg(not(any(feature = "iroh", feature = "grpc")))]
+        let _ = are_dead;
     }
 
     /// Ends the streams to a member, and closes each connection that none of the `others` uses.

@@ -57,10 +57,13 @@ commands! {
 
 #[test]
 fn only_a_field_with_its_default_is_skipped_in_every_position() {
-    let old = |key| Old { key, value: 2 };
+    let old = |key| Old {
+        key,
+        value: 200 - key,
+    };
     let new = |key| New {
         key,
-        value: 2,
+        value: 200 - key,
         ttl: None,
         sync: true,
         more: More::default(),
@@ -91,9 +94,14 @@ fn only_a_field_with_its_default_is_skipped_in_every_position() {
         Untagged::Put
     );
     check(
+        &(0..99).map(|it| (old(it), it)).collect::<HashMap<_, _>>(),
+        &(0..99).map(|it| (new(it), it)).collect::<HashMap<_, _>>(),
+        &changed.clone().map(|it| [(it, 0)].into()),
+    );
+    check(
         &(0..30).map(old).collect::<HashSet<_>>(),
         &(0..30).map(new).collect::<HashSet<_>>(),
-        &[changed.clone().into()],
+        &changed.clone().map(|it| [it].into()),
     );
     check(
         &(0..30).map(|it| (it, old(it))).collect::<HashMap<_, _>>(),
@@ -160,16 +168,33 @@ fn a_message_gains_fields_and_variants() {
 fn a_value_that_the_type_would_change_is_refused() {
     commands! {
         enum Kind { Put, #[serde(other)] Other }
-        struct Renamed { #[serde(alias = "key")] name: u8, value: u8 }
         struct Forgotten { #[serde(default)] name: u8, value: u8 }
     }
     read::<Kind>(&"Clear".to_owned()).unwrap_err();
     read::<f32>(&0.1_f64).unwrap_err();
     read::<HashSet<u8>>(&[1, 1]).unwrap_err();
-    read::<Forgotten>(&Old { key: 1, value: 2 }).unwrap_err();
-    assert_eq!(
-        read(&Old { key: 1, value: 2 }),
-        Ok(Renamed { name: 1, value: 2 })
-    );
+    read::<Forgotten>(&Old { key: 0, value: 2 }).unwrap_err();
+    read::<HashMap<Kind, u8>>(&HashMap::from([("Clear".to_owned(), 1)])).unwrap_err();
     assert_eq!(read(&0.5_f32), Ok(0.5_f64));
+}
+
+#[test]
+fn a_map_within_a_string_can_change_its_order() {
+    #[derive(Debug, PartialEq)]
+    struct Json(HashMap<u8, u8>);
+
+    impl Serialize for Json {
+        fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+            serde_json::to_string(&self.0).unwrap().serialize(out)
+        }
+    }
+
+    impl<'de> Deserialize<'de> for Json {
+        fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+            String::deserialize(input).map(|it| Self(serde_json::from_str(&it).unwrap()))
+        }
+    }
+
+    let command = Json((0..20).zip(5..).collect());
+    assert_eq!(read(&command), Ok(command));
 }

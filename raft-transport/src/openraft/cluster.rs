@@ -14,7 +14,9 @@ use bytes::Bytes;
 use futures_util::stream;
 use openraft::{
     Instant as _, Raft, RaftMetrics, RaftTypeConfig, ServerState,
-    async_runtime::watch::WatchReceiver, storage::RaftStateMachine,
+    async_runtime::watch::WatchReceiver,
+    storage::RaftStateMachine,
+    vote::{RaftLeaderId as _, RaftVote as _},
 };
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -125,17 +127,27 @@ where
         let (observed, leads) = (Observed::of(&self.raft), leader == metrics.id);
         let mut progress = observed.progress();
         let applied = metrics.last_applied.as_ref().map(|it| it.index);
-        if leads {
-            progress.aim(metrics.last_log_index, applied);
-        } else if let Some(problem) = progress.unreadable(applied) {
+        let goal = if leads {
+            metrics.last_log_index
+        } else {
+            progress.committed
+        };
+        progress.aim(goal, applied);
+        if !leads && let Some(problem) = progress.unreadable(applied) {
             return Some(problem);
-        } else if !progress.has_majority() {
+        }
+        if !leads && !progress.has_majority() {
             return Some(format!(
                 "the leader, member {leader}, is not known to have a majority: start the other members, and check the network"
             ));
         }
+        let is_established = leads
+            && metrics
+                .last_applied
+                .as_ref()
+                .is_some_and(|it| it.leader_id == metrics.vote.leader_id().to_committed());
         let entry = progress
-            .overdue(applied, leads)
+            .overdue(applied, is_established)
             .or_else(|| applied.is_none().then_some(0))?;
         let mut causes = Vec::from_iter(self.folder.as_ref().and_then(Folder::blocked));
         let problem = if metrics

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, io, time::Duration};
 
 use blixard_rpc::status::OneLine;
 use openraft::{Raft, async_runtime::watch::WatchReceiver};
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::{
     log_store::LogStore,
@@ -58,7 +58,14 @@ pub async fn compact<M: Machine>(raft: Raft<Types<M>, StateStore<M>>, log: LogSt
         if triggered.is_err() {
             return;
         }
-        sleep(INTERVAL).await;
+        // The folder cannot be opened again while this task has the log.
+        let mut changes = raft.server_metrics();
+        if timeout(INTERVAL, async { while changes.changed().await.is_ok() {} })
+            .await
+            .is_ok()
+        {
+            return;
+        }
     }
 }
 

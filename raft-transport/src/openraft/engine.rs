@@ -29,7 +29,7 @@ use super::{
     folder::{Electorate, Folder},
     format::{Decode, Encode},
     framed::{Unreadable, read_entries, read_snapshot},
-    observed::{Leading, Observed},
+    observed::Observed,
     snapshot_data::SnapshotData,
     snapshot_file::SnapshotFile,
     state_store,
@@ -90,6 +90,10 @@ where
             if !folder.may_campaign(*raft.node_id(), raft.voter_ids()) {
                 raft.runtime_config().elect(false);
             }
+        } else if raft.config().allow_log_reversion == Some(true) {
+            tracing::error!(
+                "with `allow_log_reversion` and without a `Folder`, a member with a lost disk can lose acknowledged writes: use `start`, or set a folder"
+            );
         }
         let (observed, metrics, config) = (Observed::of(&raft), raft.data_metrics(), raft.config());
         // The note in a heartbeat describes the heartbeat before it.
@@ -97,14 +101,8 @@ where
             .election_timeout_min
             .saturating_add(config.heartbeat_interval);
         observed.progress().window = Duration::from_millis(window.saturating_mul(2));
-        let _ = observed.leading.set(Box::new(move || {
-            let now = metrics.borrow_watched();
-            Leading {
-                age: now.last_quorum_acked.map(|it| it.elapsed()),
-                last: now.last_log.as_ref().map(|it| it.index),
-                applied: now.last_applied.as_ref().map(|it| it.index),
-            }
-        }));
+        let age = move || Some(metrics.borrow_watched().last_quorum_acked?.elapsed());
+        let _ = observed.majority_age.set(Box::new(age));
         let _ = self.raft.set(raft);
     }
 
@@ -283,8 +281,8 @@ where
     }
 
     async fn snapshot(&self, from: MemberId, received: ReceivedSnapshot) -> Result<RaftMessage> {
-        let raft = self.raft()?;
         let head = read_snapshot::<C>(received.payload()).inspect_err(|status| {
+            let Some(raft) = self.raft.get() else { return };
             let unreadable = Unreadable {
                 index: applied(raft).map_or(0, |it| it + 1),
                 cause: status.message().to_owned(),
@@ -314,6 +312,7 @@ where
             entries: Vec::new(),
             leader_commit: None,
         };
+        let raft = self.raft()?;
         let answer = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;

@@ -12,8 +12,11 @@ use openraft::RaftTypeConfig;
 use redb::{Database, ReadableTable as _};
 
 use super::{
-    format::entry::{self, Encoding},
-    log_writer::LOG,
+    format::{
+        Part,
+        entry::{self, Encoding},
+    },
+    log_writer::{LOG, META, PURGED},
     machine::MAX_COMMAND_BYTES,
     state::broken,
 };
@@ -60,7 +63,13 @@ fn encode_within<C: RaftTypeConfig>(
 }
 
 /// Converts the commands of a log to CBOR, so that their type can change afterwards. After an error or a crash, the migration can be repeated.
-pub(super) fn migrate<C: RaftTypeConfig>(database: &Database, path: &Path) -> io::Result<()> {
+///
+/// Entries of an earlier type are purged if the snapshot, which ends at this index, contains them.
+pub(super) fn migrate<C: RaftTypeConfig>(
+    database: &Database,
+    path: &Path,
+    snapshot: Option<u64>,
+) -> io::Result<()> {
     let writing = database.begin_write().map_err(broken)?;
     let mut log = writing.open_table(LOG).map_err(broken)?;
     let mut next = 0;
@@ -71,13 +80,33 @@ pub(super) fn migrate<C: RaftTypeConfig>(database: &Database, path: &Path) -> io
             .next()
             .transpose()
             .map_err(broken)?;
-        let Some((index, entry)) =
-            found.map(|(index, bytes)| (index.value(), decode::<C>(index.value(), bytes.value())))
+        let Some((index, bytes)) =
+            found.map(|(index, bytes)| (index.value(), bytes.value().to_vec()))
         else {
             break;
         };
-        let (_, bytes) = encode::<C>(&entry?, Encoding::Cbor).map_err(broken)?;
-        log.insert(index, bytes.as_slice()).map_err(broken)?;
+        match decode::<C>(index, &bytes) {
+            Ok(entry) => {
+                let (_, bytes) = encode::<C>(&entry, Encoding::Cbor).map_err(broken)?;
+                log.insert(index, bytes.as_slice()).map_err(broken)?;
+            }
+            Err(_) if Some(index) <= snapshot => {
+                let (purged, _) = entry::log_id::<C>(&bytes).map_err(broken)?;
+                let purged = postcard::to_stdvec(&Part(&purged)).map_err(broken)?;
+                log.retain_in(..=index, |_, _| false).map_err(broken)?;
+                writing
+                    .open_table(META)
+                    .map_err(broken)?
+                    .insert(PURGED, purged.as_slice())
+                    .map_err(broken)?;
+            }
+            Err(error) => {
+                return Err(io::Error::new(
+                    error.kind(),
+                    format!("{error}, or let its previous version build a snapshot first"),
+                ));
+            }
+        }
         next = index + 1;
     }
     drop(log);

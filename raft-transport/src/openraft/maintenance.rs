@@ -10,7 +10,10 @@ use openraft::{
     storage::RaftStateMachine,
     vote::{RaftLeaderId, RaftVote},
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{Member, MemberId, Transport};
 
@@ -19,6 +22,7 @@ use super::{
     member_info::MemberInfo,
     member_node::MemberNode,
     membership::{Membership, committed},
+    observed::Observed,
     roster::{Roster, exchange},
     version::StandardMembership,
     with_store::WithStore,
@@ -49,6 +53,20 @@ where
             biased;
             _ = join(self.end_doubt(), self.follow(is_sure.then_some(true), roster)) => {}
             () = exchange(&self.raft, &self.transport, &heard) => {}
+            () = self.watch_progress() => {}
+        }
+    }
+
+    /// Records the entries that this leader must apply, so that its condition knows how long they have waited. Never returns.
+    async fn watch_progress(&self) {
+        loop {
+            sleep(RETRY).await;
+            let now = self.metrics();
+            if now.state.is_leader() {
+                Observed::of(&self.raft)
+                    .progress()
+                    .aim(now.last_log_index, now.last_applied.map(|it| it.index));
+            }
         }
     }
 
@@ -160,10 +178,17 @@ where
     /// The engine keeps the streams to members whose information changes, so the clients of these streams learn the id from the responses.
     async fn add_missing_stores(&self, folder: &Folder, metrics: &RaftMetrics<C>) -> bool {
         let membership = &metrics.membership_config;
+        // The application's type for nodes may have no place for the id.
+        let has_place = |node: &C::Node| {
+            node.clone()
+                .with_info(node.info().with_store(folder.id()))
+                .info()
+                .store()
+                .is_some()
+        };
         let nodes = membership
             .nodes()
- // The application's type for nodes may have no place for the id.
- .filter(|(_, node)| (*node).clone().with_info(node.info().with_store(folder.id())).info().store().is_some())
+            .filter(|(_, node)| has_place(node))
             .map(|(id, node)| (*id, node.info()));
         let missing: Vec<(MemberId, MemberInfo)> =
             nodes.filter(|(_, info)| info.store().is_none()).collect();

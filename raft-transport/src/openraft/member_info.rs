@@ -133,14 +133,22 @@ impl MemberInfo {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` if the key or an address cannot be parsed.
     pub(super) fn member(&self, id: MemberId) -> Result<Option<Member>> {
-        let Some(key) = self.key() else {
-            return Ok(None);
-        };
         let invalid = |name: &str| {
             Status::invalid_argument(format!(
                 "the field `{name}` of member {id} is not valid: {:?}",
                 self.field(name).unwrap_or_default()
             ))
+        };
+        let Some(key) = self.key() else {
+            let has_ticket = cfg!(feature = "iroh")
+                && self
+                    .field("iroh")
+                    .is_some_and(|it| it.trim().starts_with("endpoint"));
+            return if has_ticket {
+                Err(invalid("iroh"))
+            } else {
+                Ok(None)
+            };
         };
         let key = parse_key(&key).ok_or_else(|| invalid(KEY))?;
         let member = Member::new(id).key(key);

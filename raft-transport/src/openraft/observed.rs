@@ -1,7 +1,7 @@
 //! [`Observed`]: what the adapter sees of a member, and the engine's metrics do not show.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
@@ -19,17 +19,10 @@ use crate::{MemberId, state::lock};
 pub(super) struct Observed {
     progress: Mutex<Progress>,
     unreadable_line: LogLimiter<60>,
-    pub(super) leading: OnceLock<Source<Leading>>,
+    /// Returns the time since a majority has answered this member as its leader.
+    pub(super) majority_age: OnceLock<Source<Option<Duration>>>,
     /// Returns the members that this one knows, encoded for the notes.
     pub(super) roster: OnceLock<Source<Bytes>>,
-}
-
-/// State of the engine while it leads.
-pub(super) struct Leading {
-    /// Time since a majority has answered.
-    pub(super) age: Option<Duration>,
-    pub(super) last: Option<u64>,
-    pub(super) applied: Option<u64>,
 }
 
 type Source<T> = Box<dyn Fn() -> T + Send + Sync>;
@@ -43,10 +36,9 @@ impl Observed {
         lock(&self.progress)
     }
 
-    /// Records the progress of this leader, and returns the notes for its heartbeat.
+    /// Returns the notes for a heartbeat of this member.
     pub(super) fn heartbeat_notes(&self) -> Option<Notes> {
-        let Leading { age, last, applied } = self.leading.get()?();
-        self.progress().aim(last, applied);
+        let age = self.majority_age.get()?();
         if let Some(age) = age {
             self.progress().confirm(age);
         }
@@ -83,7 +75,7 @@ pub(super) struct Progress {
     confirmed_at: Option<Instant>,
     /// End of an outage. Requests that the network has held back arrive then, so only later ones show the state of the cluster.
     resumed_at: Option<Instant>,
-    committed: Option<u64>,
+    pub(super) committed: Option<u64>,
     /// An entry that the member must apply, and the time since which it knows that.
     goal: Option<(u64, Instant)>,
     /// Whether the member has reached its previous goal in time. Only then may it lag a little.
@@ -92,6 +84,8 @@ pub(super) struct Progress {
     unreadable: Option<(u64, u64, String)>,
     /// The last failure of the replication to each member, unless it has accepted a whole request since.
     pub(super) failures: BTreeMap<MemberId, String>,
+    /// Members that have answered a heartbeat without notes, and so read only postcard.
+    pub(super) unframed: BTreeSet<MemberId>,
 }
 
 impl Progress {
@@ -141,10 +135,10 @@ impl Progress {
         self.goal = index.map(|index| (index, Instant::now()));
     }
 
-    /// Returns an entry that the member should have applied by now.
-    pub(super) fn overdue(&self, applied: Option<u64>, leads: bool) -> Option<u64> {
+    /// Returns an entry that the member should have applied by now. A leader `is_established` when it has applied an entry of its term.
+    pub(super) fn overdue(&self, applied: Option<u64>, is_established: bool) -> Option<u64> {
         let (goal, since) = self.goal.filter(|(goal, _)| applied < Some(*goal))?;
-        let may_lag = applied.is_some() && (leads || self.keeps_up);
+        let may_lag = applied.is_some() && (is_established || self.keeps_up);
         (!may_lag || since.elapsed() > self.window.max(MAX_LAG)).then_some(goal)
     }
 

@@ -1,6 +1,11 @@
 //! [`open`]: opens the log and the state machine of a member.
 
-use std::{io, path::Path};
+use std::{
+    io,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
 
 use blixard_services::{redb_recovery, redb_stamp};
 use redb::{Database, backends::InMemoryBackend};
@@ -83,9 +88,19 @@ pub fn open<M: Machine>(
     machine: M,
     options: &StoreOptions,
 ) -> io::Result<(LogStore<Types<M>>, StateStore<M>)> {
-    let folder = folder.as_ref();
+    open_within(folder.as_ref(), machine, options, Duration::ZERO)
+}
+
+/// Same as [`open`], but waits while the folder is in use.
+pub(super) fn open_within<M: Machine>(
+    folder: &Path,
+    machine: M,
+    options: &StoreOptions,
+    patience: Duration,
+) -> io::Result<(LogStore<Types<M>>, StateStore<M>)> {
     redb_recovery::own_folder(folder)?;
     let space = Space::default();
+    let mut snapshot = None;
     let (log, state, identity, mark) = if options.durability == Durability::Memory {
         let database = || {
             let mut builder = Database::builder();
@@ -101,8 +116,20 @@ pub fn open<M: Machine>(
         )
     } else {
         let member = options.member.as_ref();
-        let opened = DataFolder::open(folder, member, options.cache_bytes, &space)?;
+        let began = Instant::now();
+        let opened = loop {
+            match DataFolder::open(folder, member, options.cache_bytes, &space) {
+                Err(error)
+                    if error.kind() == io::ErrorKind::ResourceBusy
+                        && began.elapsed() < patience =>
+                {
+                    thread::sleep(patience / 100)
+                }
+                opened => break opened?,
+            }
+        };
         let mark = opened.accept()?;
+        snapshot = opened.snapshot.map(|(last, _)| last.index);
         (opened.log, opened.state, opened.identity, Some(mark))
     };
     let force = options.durability == Durability::Fsync;
@@ -111,7 +138,7 @@ pub fn open<M: Machine>(
         if machine.keeps_first_log_format() {
             encoding = Encoding::Postcard;
         } else {
-            migrate::<Types<M>>(&log, &folder.join("log.redb"))?;
+            migrate::<Types<M>>(&log, &folder.join("log.redb"), snapshot)?;
         }
     }
     let log = LogStore::new(log, identity, mark, &space, force, encoding)?;

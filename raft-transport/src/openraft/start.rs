@@ -1,6 +1,6 @@
 //! [`start`]: runs a member on the storage of this crate; and [`engine_config`], the settings under which that is safe.
 
-use std::{fmt, path::PathBuf, sync::Arc};
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use blixard_rpc::{Result, Status};
 use openraft::{Config, Raft, SnapshotPolicy};
@@ -13,7 +13,7 @@ use super::{
     machine::{Machine, Types},
     membership::Membership,
     network::Clients,
-    open::{StoreOptions, open},
+    open::{StoreOptions, open_within},
     state_store::{StateReader, StateStore},
 };
 use crate::{
@@ -46,6 +46,8 @@ pub fn engine_config(transport: &TransportConfig) -> Config {
 }
 
 /// The parts of a member that [`start`] has started. It runs until [`Cluster::shut_down`].
+///
+/// To start the member again in the same process, also drop these parts and their clones, which keep the folder open.
 #[non_exhaustive]
 pub struct Started<M: Machine> {
     /// The engine.
@@ -60,7 +62,7 @@ pub struct Started<M: Machine> {
     pub state: StateReader<M>,
 }
 
-/// [Opens](open()) a data folder, and starts the engine with its [maintenance](Membership::maintain) and the [protection](Folder) of the folder.
+/// [Opens](super::open()) a data folder, and starts the engine with its [maintenance](Membership::maintain) and the [protection](Folder) of the folder.
 ///
 /// Take `config` from [`engine_config`]. With `SnapshotPolicy::Never`, the function also starts [`compact`].
 ///
@@ -82,7 +84,7 @@ pub async fn start<M: Machine>(
         folder.into(),
         StoreOptions::default().member(&transport.config().cluster, transport.id()),
     );
-    let opened = spawn_blocking(move || open(path, machine, &options)).await;
+    let opened = spawn_blocking(move || open_within(&path, machine, &options, RELEASE_TIME)).await;
     let (log, store) = opened.map_err(cannot_start)?.map_err(cannot_start)?;
     let (folder, state) = (Folder::of(&log), store.reader());
     // `maintain` enables elections, unless the member would elect itself with old data.
@@ -144,3 +146,6 @@ impl<M: Machine> fmt::Debug for Started<M> {
             .finish_non_exhaustive()
     }
 }
+
+/// Time in which the tasks of an engine that was shut down release its folder.
+const RELEASE_TIME: Duration = Duration::from_secs(3);

@@ -687,7 +687,8 @@ mod tests {
     async fn a_call_of_a_member_that_is_down_closes_its_silent_connection() {
         let config = TransportConfig::new("orders", 1);
         let shared = TransportState::new(config.clone(), &Common::new(&config, Network::new()));
-        let peer = PeerState::new(Member::new(2), &shared);
+        shared.set_member(Member::new(2)).unwrap();
+        let peer = shared.peer(2).unwrap();
         peer.update_health(&shared, Class::Election, |health| {
             health.sent(Instant::now(), 1, 1);
             health.acked(Instant::now(), Duration::ZERO, 1, 1);

@@ -117,3 +117,18 @@ fn the_channel_to_the_leader_follows_an_election_on_the_same_connections() {
         );
     });
 }
+
+#[test]
+fn a_read_survives_the_crash_of_the_leader() {
+    on_both(async |lab| {
+        lab.form(3).await;
+        lab.write(put(0, 1)).await.unwrap();
+        lab.crash(1);
+        assert_eq!(
+            lab.on(2, seconds(15), |it| async move { it.leader.get(0).await })
+                .await
+                .unwrap(),
+            Some(1)
+        );
+    });
+}

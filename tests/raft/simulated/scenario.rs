@@ -48,7 +48,7 @@ fn a_seed_has_one_history() {
 }
 
 fn seeds() -> Range<u64> {
-    let text = env::var("SEEDS").unwrap_or_else(|_| "0..24".to_owned());
+    let text = env::var("SEEDS").unwrap_or_else(|_| "0..32".to_owned());
     let mut numbers = text.split("..").map(|it| {
         it.parse()
             .expect("SEEDS is a number, or a range such as 0..100")
@@ -235,7 +235,7 @@ impl Scenario<'_> {
             let answer = match written.await {
                 Ok(()) => self.now(),
                 // Nobody may ever read this value.
-                Err(status) if is_direct && status.code() == Code::Unavailable => continue,
+                Err(status) if is_direct && status.code() == Code::FailedPrecondition => continue,
                 Err(_) => NEVER,
             };
             self.history.borrow_mut()[key as usize].push(Operation {

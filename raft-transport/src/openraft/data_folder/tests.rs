@@ -192,10 +192,10 @@ async fn the_folder_of_another_member_or_of_a_later_release_is_refused() {
         );
         assert!(folder.content() == before, "a file was changed");
     }
-    for name in ["state.redb", "log.redb"] {
+    for (name, version) in [("state.redb", 2), ("log.redb", 3)] {
         let path = folder.0.join(name);
         let later = Format {
-            version: 2,
+            version,
             release: "0.7.0",
         };
         let file = Database::open(&path).unwrap();

@@ -17,7 +17,11 @@
 
 use std::any::Any;
 
-use blixard_rpc::proto::{read_stored, write_stored};
+use blixard_rpc::{
+    observe::LogLimiter,
+    proto::{read_stored, write_stored},
+    status::OneLine,
+};
 use openraft::{
     EntryPayload, RaftTypeConfig,
     entry::RaftEntry,
@@ -40,8 +44,8 @@ pub(crate) enum Encoding {
 
 /// Appends an entry to `out`. Returns the entry as other members will read it.
 ///
-/// A value that the preferred encoding cannot carry within `max_bytes` gets the other one. After an error, `out` may end with a part of the
-/// entry.
+/// A value that CBOR cannot carry within `max_bytes` is written in postcard, because released programs have such commands. After an error, `out`
+/// may end with a part of the entry.
 pub(crate) fn write<C: RaftTypeConfig>(
     entry: &C::Entry,
     preferred: Encoding,
@@ -74,11 +78,14 @@ pub(crate) fn write<C: RaftTypeConfig>(
         write_value(command, encoding, max_bytes, out)
             .map(|it| C::Entry::new_normal(entry.log_id(), it))
     };
-    let other = match preferred {
-        Encoding::Cbor => Encoding::Postcard,
-        Encoding::Postcard => Encoding::Cbor,
-    };
-    attempt(preferred).or_else(|cause| attempt(other).map_err(|_| cause))
+    attempt(preferred).or_else(|cause| {
+        static LINE: LogLimiter<60> = LogLimiter::new();
+        let read = attempt(Encoding::Postcard).map_err(|_| &cause)?;
+        if LINE.permit().is_some() {
+            tracing::warn!(entry = entry.index(), cause = %OneLine(&cause), "an entry fits only postcard: do not change its type while a log contains it");
+        }
+        Ok(read)
+    })
 }
 
 /// Appends an entry as the releases up to 0.1.1 send it, and checks that it can be read back.

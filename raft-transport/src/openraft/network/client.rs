@@ -134,6 +134,7 @@ impl<C: RaftTypeConfig, K: Clone, D> Clients<C, K, D> {
             to,
             store,
             purpose,
+            was_refused: false,
             carry: self.carry.clone(),
             folder: self.folder.clone(),
             shared: Arc::clone(&self.shared),
@@ -174,6 +175,8 @@ pub struct Client<C, K, D = SnapshotFile> {
     /// it from the first response. The engine creates a new client if the member is removed and added again.
     store: Option<StoreId>,
     purpose: Purpose,
+    /// Whether the member has refused the last entries. It then gets one part at a time, because it will probably refuse them again.
+    was_refused: bool,
     carry: K,
     folder: Option<Folder>,
     shared: Arc<Shared>,
@@ -206,14 +209,16 @@ where
         // The engine drops the call at the hard limit. Until shortly before, a late answer counts.
         let within = option.hard_ttl() * 15 / 16;
         let answer = async {
-            let notes = self
-                .observed()
-                .filter(|_| ask == Ask::Heartbeat)
-                .and_then(|it| it.heartbeat_notes());
+            let observed = self.observed().filter(|_| ask == Ask::Heartbeat);
+            let notes = observed.as_ref().and_then(|it| it.heartbeat_notes());
             let store = self.store;
             let message = encode(term, &Noted(WithStore { message, store }, notes))?;
             let answer = self.carry.ask(self.to, ask, message, within).await?;
-            Ok(self.open(&answer)?.0)
+            let (answer, is_framed) = self.open(&answer)?;
+            if let Some(observed) = observed {
+                set(&mut observed.progress().unframed, self.to, !is_framed);
+            }
+            Ok(answer)
         };
         answer
             .await
@@ -224,12 +229,7 @@ where
     fn open<A: Decode>(&mut self, answer: &RaftMessage) -> Result<(A, bool), SendError> {
         let Noted(WithStore { message, store }, notes) = decode(answer)?;
         self.store = self.store.or(store);
-        let mut framing = lock(&self.shared.framing);
-        if notes.is_some() {
-            framing.insert(self.to);
-        } else {
-            framing.remove(&self.to);
-        }
+        set(&mut lock(&self.shared.framing), self.to, notes.is_some());
         Ok((message, notes.is_some()))
     }
 
@@ -498,7 +498,7 @@ where
 {
     async fn next(&mut self) -> Option<Result<StreamAppendResult<C>, RPCError<C>>> {
         loop {
-            let window = if self.is_framed.is_some() {
+            let window = if self.is_framed.is_some() && !self.client.was_refused {
                 IN_FLIGHT
             } else {
                 1
@@ -543,6 +543,7 @@ where
                         Ok(Some(result)) => return Some(Ok(result)),
                         Ok(None) => {}
                         Err(error) => {
+                            self.client.was_refused = matches!(error, SendError::Refused(_));
                             self.sent.clear();
                             self.error = Some(error);
                         }
@@ -614,6 +615,7 @@ where
             return Ok(None);
         };
         self.sent_bytes -= part.bytes;
+        self.client.was_refused = false;
         if part.ends_request
             && !std::mem::replace(&mut self.has_succeeded, true)
             && let Some(observed) = self.client.observed()
@@ -626,6 +628,14 @@ where
     fn map_error(&self, error: SendError) -> RPCError<C> {
         self.client
             .map_error(RPCTypes::AppendEntries, self.open_timeout, error)
+    }
+}
+
+fn set(members: &mut BTreeSet<MemberId>, id: MemberId, is_contained: bool) {
+    if is_contained {
+        members.insert(id);
+    } else {
+        members.remove(&id);
     }
 }
 

@@ -3,12 +3,15 @@
 //! serde does not tell when a tagged or flattened type skips a field, or when `#[serde(other)]` replaces a variant. So the value that was
 //! read is written again, and must contain all that was stored.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+};
 
 use serde::Deserialize;
 
 use super::{
-    head::{ARRAY, BYTES, DEFAULT, FLOAT_32, INDEFINITE, MAJOR, MAP},
+    head::{ARRAY, BYTES, DEFAULT, FLOAT_32, INDEFINITE, MAJOR, MAP, TEXT},
     read::{LikeJson, Reader},
 };
 
@@ -21,6 +24,8 @@ pub(super) fn check(stored: &[u8], kept: &[u8]) -> Result<(), String> {
             match (first & MAJOR, other & MAJOR) {
                 (MAP, MAP) => return check_map(stored, kept),
                 (ARRAY, ARRAY) => return check_list(stored, kept),
+                // A type that encodes a `HashMap` into a string by itself writes the same bytes in another order each time.
+                (TEXT, TEXT) | (BYTES, BYTES) => byte_counts(stored) == byte_counts(kept),
                 (ARRAY, BYTES) | (BYTES, ARRAY) => is_same::<Vec<u8>>(stored, kept),
                 _ => false,
             }
@@ -34,25 +39,16 @@ pub(super) fn check(stored: &[u8], kept: &[u8]) -> Result<(), String> {
 }
 
 fn check_map(stored: &[u8], kept: &[u8]) -> Result<(), String> {
-    let mut kept: BTreeMap<_, _> = pairs(kept).map(|(key, _, value)| (key, value)).collect();
-    let mut missing = Vec::new();
+    let mut kept =
+        BTreeMap::from_iter(pairs(kept).map(|(key, _, value)| (fingerprint(key), (key, value))));
     for (key, is_default, value) in pairs(stored) {
-        match kept.remove(key) {
-            Some(kept) => {
-                check(value, kept).map_err(|loss| format!("{loss} in `{:.60}`", name(key)))?
-            }
+        match kept.remove(&fingerprint(key)) {
+            Some(kept) => check(key, kept.0)
+                .and_then(|()| check(value, kept.1))
+                .map_err(|loss| format!("{loss} in `{:.60}`", name(key)))?,
             None if is_default => {}
-            None => missing.push((key, value)),
+            None => return Err(format!("unknown field `{:.60}`", name(key))),
         }
-    }
-    for (key, value) in missing {
-        // With `#[serde(alias)]`, the value has another name now.
-        let renamed = kept
-            .iter()
-            .take(MAX_RENAMED)
-            .find(|(_, it)| check(value, it).is_ok());
-        let (&renamed, _) = renamed.ok_or_else(|| format!("unknown field `{:.60}`", name(key)))?;
-        kept.remove(renamed);
     }
     Ok(())
 }
@@ -71,7 +67,9 @@ fn check_list(stored: &[u8], kept: &[u8]) -> Result<(), String> {
     };
     // A `HashSet` has another order each time.
     let (stored, kept) = (lists[0][at], lists[1][at]);
-    lists.iter_mut().for_each(|it| it.sort_unstable());
+    lists
+        .iter_mut()
+        .for_each(|it| it.sort_by_cached_key(|item| fingerprint(item)));
     // Comparing the same pair again would double the time with each level of lists.
     let is_repeated = lists[0]
         .iter()
@@ -81,6 +79,23 @@ fn check_list(stored: &[u8], kept: &[u8]) -> Result<(), String> {
         return Err(loss);
     }
     Ok(())
+}
+
+/// Returns a hash that finds the counterpart of a key or of an item of a set. It ignores the order of fields, and those with their default.
+fn fingerprint(item: &[u8]) -> u64 {
+    let hasher = BuildHasherDefault::<DefaultHasher>::new();
+    match item.first().map(|it| it & MAJOR) {
+        Some(MAP) => {
+            let fields = pairs(item).filter(|(_, is_default, _)| !is_default);
+            fields
+                .map(|(key, _, value)| hasher.hash_one([key, value].map(fingerprint)))
+                .fold(0, u64::wrapping_add)
+        }
+        Some(ARRAY) => reader(item)
+            .into_items()
+            .fold(1, |hash, it| hasher.hash_one((hash, fingerprint(it)))),
+        _ => hasher.hash_one(item),
+    }
 }
 
 /// Returns the keys of a map, whether they are marked with [`DEFAULT`], and their values.
@@ -95,8 +110,14 @@ fn pairs(map: &[u8]) -> impl Iterator<Item = (&[u8], bool, &[u8])> {
     })
 }
 
+fn byte_counts(bytes: &[u8]) -> Vec<usize> {
+    let mut counts = vec![0; 256];
+    bytes.iter().for_each(|it| counts[usize::from(*it)] += 1);
+    counts
+}
+
 fn name(key: &[u8]) -> &str {
-    read(key).unwrap_or("?")
+    read(key).unwrap_or("(a key of a map)")
 }
 
 fn is_same<'a, T: Deserialize<'a> + PartialEq>(one: &'a [u8], other: &'a [u8]) -> bool {
@@ -110,6 +131,3 @@ fn read<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Option<T> {
 fn reader(item: &[u8]) -> Reader<'_> {
     Reader::new(item, LikeJson::default())
 }
-
-/// Number of new fields among which a renamed one is searched. It limits the work for large maps.
-const MAX_RENAMED: usize = 64;
