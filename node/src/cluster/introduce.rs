@@ -3,7 +3,9 @@
 use std::{fmt, time::Duration};
 
 use blixard_raft_transport::Transport;
-use blixard_rpc::{CallOptions, Context, Result, status::OneLine};
+use blixard_rpc::{
+    CallOptions, Context, Peer, Result, status::OneLine, transport::iroh::EndpointId,
+};
 use blixard_services::{
     auth::Role,
     cluster::{ClusterAdmin as _, ClusterAdminClient, Member, MemberStatus, Operation, Outcome},
@@ -103,14 +105,19 @@ impl Introducer {
         let has_returned = is_current
             && member.status == MemberStatus::Leader
             && self.gate.removed_keys().contains(&member.key);
-        let is_known = self
+        let known = self
             .transport
             .members()
-            .iter()
-            .any(|it| it.id() == member.id);
-        // The transport learns members by itself, but gives them no role.
-        let is_known = is_known
-            && (self.directory.has_id(member.id) || self.gate.covers(&member.key, Role::Node));
+            .into_iter()
+            .find(|it| it.id() == member.id);
+        // The transport learns members by itself, but gives them no role. Another key for a known id can be outdated.
+        let lacks_role =
+            !self.directory.has_id(member.id) && !self.gate.covers(&member.key, Role::Node);
+        let key = member
+            .key
+            .parse::<EndpointId>()
+            .map(|it| Peer::Key(*it.as_bytes()));
+        let is_known = known.is_some_and(|it| !(lacks_role && key.is_ok_and(|key| it.is(&key))));
         if is_known && !has_returned || member.id == self.transport.id() {
             return Ok(());
         }

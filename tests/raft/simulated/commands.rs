@@ -199,3 +199,18 @@ fn a_restarted_leader_needs_an_election_with_any_settings() {
         assert!(!raft.is_leader());
     });
 }
+
+#[test]
+fn a_transfer_to_a_member_that_has_stopped_does_not_stop_the_cluster() {
+    on_both(async |lab| {
+        lab.upgrade(1).await;
+        lab.upgrade(2).await;
+        lab.form(3).await;
+        lab.write(expiring()).await.unwrap();
+        lab.crash(2);
+        lab.order(1, Order::Transfer(3)).await.unwrap_err();
+        lab.start(2).await;
+        sleep(seconds(10)).await;
+        lab.write(put(0, 1)).await.unwrap();
+    });
+}

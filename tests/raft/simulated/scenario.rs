@@ -120,6 +120,8 @@ impl Scenario<'_> {
                 break;
             }
             assert!(attempt < 3, "the healed cluster does not answer");
+            // After a failed transfer, the leader refuses calls until the next election.
+            sleep(seconds(5)).await;
         }
         lab.settle().await;
         lab.sim.note(format!(
