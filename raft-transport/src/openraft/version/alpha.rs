@@ -1,8 +1,6 @@
 //! openraft 0.10.0-alpha.37, whose messages equal our formats.
 
-pub(crate) use std::convert::{
-    identity as from_append, identity as from_heartbeat, identity as to_append,
-};
+pub(crate) use std::convert::{identity as from_append, identity as from_heartbeat};
 
 pub(crate) use openraft::raft::{
     AppendEntriesResponse as HeartbeatResponse, AppendEntriesResponse as HeartbeatResult,
@@ -22,6 +20,10 @@ impl<C: RaftTypeConfig<NodeId = u64>> StandardMembership for C {}
 pub(crate) type Payload<D> = openraft::EntryPayload<D, u64, BasicNode>;
 pub(crate) type StoredMembership<L> = openraft::StoredMembership<L, u64, BasicNode>;
 pub(crate) type SnapshotMeta<L> = openraft::SnapshotMeta<L, u64, BasicNode>;
+
+pub(crate) const fn to_append<C: RaftTypeConfig>(result: AppendResult<C>) -> AppendResult<C> {
+    result
+}
 
 pub(crate) const fn to_heartbeat<C: RaftTypeConfig>(
     response: HeartbeatResponse<C>,
