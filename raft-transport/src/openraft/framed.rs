@@ -40,11 +40,17 @@ pub(super) struct Splitter<C: RaftTypeConfig> {
     pub(super) request: AppendEntriesRequest<C>,
     /// Number of entries in the earlier parts.
     taken: usize,
+    /// Whether commands are read back. The member reads them anyway, so this is worth its time only after a refusal.
+    pub(super) is_careful: bool,
 }
 
 impl<C: RaftTypeConfig> Splitter<C> {
     pub(super) const fn new(request: AppendEntriesRequest<C>) -> Self {
-        Self { request, taken: 0 }
+        Self {
+            request,
+            taken: 0,
+            is_careful: false,
+        }
     }
 
     pub(super) const fn is_done(&self) -> bool {
@@ -81,15 +87,15 @@ impl<C: RaftTypeConfig> Splitter<C> {
                 ),
                 &mut out,
             )?;
+            let (is_careful, max_bytes) = (self.is_careful, MAX_PAYLOAD_BYTES - 2 * HEAD_BYTES);
             self.take(&mut out, |entry, out| {
                 let start = out.len();
                 out.extend([0; LENGTH_BYTES]);
-                entry::write::<C>(
-                    entry,
-                    Encoding::Cbor,
-                    MAX_PAYLOAD_BYTES - 2 * HEAD_BYTES,
-                    out,
-                )?;
+                if is_careful {
+                    entry::write::<C>(entry, Encoding::Cbor, max_bytes, out)?;
+                } else {
+                    entry::write_unchecked::<C>(entry, max_bytes, out)?;
+                }
                 let length = (out.len() - start - LENGTH_BYTES) as u32;
                 out[start..][..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
                 Ok(())

@@ -246,8 +246,9 @@ where
         I: IntoIterator<Item = C::Entry> + Send,
         I::IntoIter: Send,
     {
-        let mut encoded = Vec::new();
-        let mut kept = Vec::new();
+        let entries = entries.into_iter();
+        let mut encoded = Vec::with_capacity(entries.size_hint().0);
+        let mut kept = Vec::with_capacity(encoded.capacity());
         let mut bytes = 0;
         let vote = self.reader.tail.lock().vote.clone();
         let leads = vote.is_some_and(|it| it.is_committed() && is_own::<C>(&self.identity, &it));

@@ -52,7 +52,7 @@ pub use embedded::Postcard;
 #[cfg(feature = "transcode")]
 pub(crate) use embedded::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
 #[doc(hidden)]
-pub use embedded::{Cbor, read_stored, write_stored};
+pub use embedded::{Cbor, read_stored, write_stored, write_stored_unchecked};
 pub(crate) use embedded::{EMBEDDED, lend};
 pub(crate) use encode::{reason, refuse, refused};
 pub use error::DecodeError;

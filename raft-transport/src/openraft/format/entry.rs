@@ -19,7 +19,7 @@ use std::any::Any;
 
 use blixard_rpc::{
     observe::LogLimiter,
-    proto::{read_stored, write_stored},
+    proto::{read_stored, write_stored, write_stored_unchecked},
     status::OneLine,
 };
 use openraft::{
@@ -52,15 +52,10 @@ pub(crate) fn write<C: RaftTypeConfig>(
     max_bytes: usize,
     out: &mut Vec<u8>,
 ) -> Result<C::Entry, String> {
-    let any: &dyn Any = entry;
-    let command = match any
-        .downcast_ref::<impls::Entry<CommittedLeaderIdOf<C>, EntryPayloadOf<C>>>()
-        .map(|it| &it.payload)
-    {
-        Some(EntryPayload::Normal(command)) => Some(command),
-        _ if any.is::<engine::Entry<C::D>>() => return write_unframed::<C>(entry, out),
-        _ => None,
-    };
+    let command = command::<C>(entry);
+    if command.is_none() && (entry as &dyn Any).is::<engine::Entry<C::D>>() {
+        return write_unframed::<C>(entry, out);
+    }
     put(&Part(&entry.log_id()), out)?;
     let start = out.len();
     let mut attempt = |encoding| {
@@ -86,6 +81,33 @@ pub(crate) fn write<C: RaftTypeConfig>(
         }
         Ok(read)
     })
+}
+
+/// Appends a command in CBOR without reading it back, and any other entry as [`write()`] does.
+pub(crate) fn write_unchecked<C: RaftTypeConfig>(
+    entry: &C::Entry,
+    max_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
+    let start = out.len();
+    if let Some(command) = command::<C>(entry) {
+        put(&(Part(&entry.log_id()), COMMAND_CBOR), out)?;
+        if write_stored_unchecked(command, out).is_ok() && out.len() - start <= max_bytes {
+            return Ok(());
+        }
+    }
+    out.truncate(start);
+    write::<C>(entry, Encoding::Cbor, max_bytes, out).map(drop)
+}
+
+/// Returns the command of an entry that has openraft's own type.
+fn command<C: RaftTypeConfig>(entry: &C::Entry) -> Option<&C::D> {
+    let entry: &impls::Entry<CommittedLeaderIdOf<C>, EntryPayloadOf<C>> =
+        (entry as &dyn Any).downcast_ref()?;
+    match &entry.payload {
+        EntryPayload::Normal(command) => Some(command),
+        _ => None,
+    }
 }
 
 /// Appends an entry as the releases up to 0.1.1 send it, and checks that it can be read back.

@@ -135,6 +135,7 @@ impl<C: RaftTypeConfig, K: Clone, D> Clients<C, K, D> {
             store,
             purpose,
             was_refused: false,
+            was_ever_refused: false,
             carry: self.carry.clone(),
             folder: self.folder.clone(),
             shared: Arc::clone(&self.shared),
@@ -177,6 +178,7 @@ pub struct Client<C, K, D = SnapshotFile> {
     purpose: Purpose,
     /// Whether the member has refused the last entries. It then gets one part at a time, because it will probably refuse them again.
     was_refused: bool,
+    was_ever_refused: bool,
     carry: K,
     folder: Option<Folder>,
     shared: Arc<Shared>,
@@ -565,6 +567,8 @@ where
 
     /// Sends the next part of a request.
     async fn send(&mut self, mut unsent: Splitter<C>) -> Result<(), SendError> {
+        self.client.was_ever_refused |= self.client.was_refused;
+        unsent.is_careful = self.client.was_ever_refused;
         let payload = unsent
             .next(self.is_framed, self.client.store)
             .map_err(|cause| self.client.unsendable(cause))?;

@@ -8,7 +8,7 @@ mod wrapper;
 
 #[cfg(feature = "transcode")]
 pub(crate) use cbor::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
-pub use cbor::{Cbor, read_stored, write_stored};
+pub use cbor::{Cbor, read_stored, write_stored, write_stored_unchecked};
 pub(crate) use meter::lend;
 pub(crate) use wrapper::EMBEDDED;
 #[cfg(feature = "json")]

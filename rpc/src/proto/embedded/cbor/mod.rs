@@ -16,4 +16,4 @@ mod write;
 pub use field::Cbor;
 #[cfg(feature = "transcode")]
 pub(crate) use field::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
-pub use stored::{read_stored, write_stored};
+pub use stored::{read_stored, write_stored, write_stored_unchecked};

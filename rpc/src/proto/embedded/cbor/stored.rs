@@ -32,11 +32,22 @@ pub fn write_stored<T: Serialize + DeserializeOwned + 'static>(
     value: &T,
     out: &mut Vec<u8>,
 ) -> Result<T, String> {
-    Marker::with::<T>(|marker| {
+    Marker::with::<T, _>(|marker| {
         let start = out.len();
         marker.write(value, out)?;
         marker.read(&out[start..])
     })
+}
+
+/// Same as [`write_stored`], but reads the value back only if it has a field that this thread has not written before.
+///
+/// # Errors
+/// Returns the errors of [`write_stored`].
+pub fn write_stored_unchecked<T: Serialize + DeserializeOwned + 'static>(
+    value: &T,
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
+    Marker::with::<T, _>(|marker| marker.write(value, out))
 }
 
 /// Reads a value that this or another version of its type has written.
@@ -44,7 +55,7 @@ pub fn write_stored<T: Serialize + DeserializeOwned + 'static>(
 /// # Errors
 /// Fails if the type cannot read the value, or would lose a part of it.
 pub fn read_stored<T: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
-    Marker::with::<T>(|marker| marker.read(bytes))
+    Marker::with::<T, _>(|marker| marker.read(bytes))
 }
 
 thread_local! {
@@ -76,7 +87,7 @@ enum Step {
 }
 
 impl Marker {
-    fn with<T: 'static>(work: impl FnOnce(&mut Self) -> Result<T, String>) -> Result<T, String> {
+    fn with<T: 'static, R>(work: impl FnOnce(&mut Self) -> R) -> R {
         let mut marker = MARKER
             .take()
             .filter(|it| it.defaults.len() < MAX_FIELDS)
@@ -162,7 +173,7 @@ impl Editor for &mut Marker {
 
     #[inline]
     fn open(&self, name: &'static str, variant: &'static str) -> u64 {
-        hash((self.root, name, variant))
+        hash((self.root, ptr::from_ref(name), ptr::from_ref(variant)))
     }
 
     #[inline]
@@ -175,7 +186,7 @@ impl Editor for &mut Marker {
         }
         let id = hash((
             *of,
-            field.name,
+            ptr::from_ref(field.name),
             field.type_name.as_ptr(),
             ptr::from_ref(field.written_by),
         ));
