@@ -20,7 +20,7 @@ use crate::{
     engine::{Ask, Engine},
     inbound::Inbound,
     metrics,
-    state::lock,
+    state::{Refused, lock},
     transport::Transport,
 };
 
@@ -86,18 +86,24 @@ impl Groups {
         )
     }
 
-    fn find(&self, cluster: &str) -> Result<(Arc<dyn Service>, watch::Receiver<()>)> {
+    fn find(&self, cx: &Context, cluster: &str) -> Result<(Arc<dyn Service>, watch::Receiver<()>)> {
         let groups = lock(&self.0);
         let group = groups.get(cluster).ok_or_else(|| {
-            Status::permission_denied(format!(
-                "this server has no member of the cluster \"{cluster:.64}\""
-            ))
+            refuse(
+                &groups,
+                cx,
+                Refused::Foreign,
+                format!("this server has no member of the cluster \"{cluster:.64}\""),
+            )
         })?;
         Ok((Arc::clone(&group.service), group.served.subscribe()))
     }
 
     async fn ask(&self, cx: &Context, ask: Ask, request: RaftRequest) -> Result<RaftMessage> {
-        self.find(&request.cluster)?.0.ask(cx, ask, request).await
+        self.find(cx, &request.cluster)?
+            .0
+            .ask(cx, ask, request)
+            .await
     }
 
     /// Passes a stream to the group that its first item names. The response begins at once, because senders wait for that.
@@ -115,17 +121,18 @@ impl Groups {
             it.transport.config().insecure || it.transport.shared().identify(cx.peer()).is_some()
         };
         if !lock(&self.0).values().any(knows) {
-            return Err(Status::permission_denied(format!(
+            let text = format!(
                 "{} is not a member of any cluster of this server",
                 cx.peer()
-            )));
+            );
+            return Err(refuse(&lock(&self.0), cx, Refused::Stranger, text));
         }
         let (groups, cx) = (self.clone(), cx.clone());
         let opened = async move {
             let Some(first) = items.next().await.transpose()? else {
                 return Ok(Streaming::new(stream::empty()));
             };
-            let (service, mut served) = groups.find(cluster(&first))?;
+            let (service, mut served) = groups.find(&cx, cluster(&first))?;
             let removed = Box::pin(async move { served.changed().await });
             let items = stream::once(ready(Ok(first)))
                 .chain(items)
@@ -142,6 +149,15 @@ impl Groups {
             |it| &it.cluster,
             move |service, cx, it| service.batches(cx, class, it),
         )
+    }
+}
+
+/// Refuses a request that belongs to no group. The first group counts and logs it, so that the sum over all groups is right.
+fn refuse(groups: &BTreeMap<String, Group>, cx: &Context, reason: Refused, text: String) -> Status {
+    let status = Status::permission_denied(text);
+    match groups.values().next() {
+        Some(first) => first.transport.shared().refuse(reason, cx.peer(), status),
+        None => status,
     }
 }
 

@@ -311,7 +311,8 @@ impl TransportState {
         Ok(())
     }
 
-    fn refuse(&self, reason: Refused, caller: &Caller, status: Status) -> Status {
+    /// Counts a refusal, and logs it if it repeats.
+    pub(crate) fn refuse(&self, reason: Refused, caller: &Caller, status: Status) -> Status {
         if self.refused.add(reason) {
             let cluster = &self.config.cluster;
             tracing::warn!(cluster, caller = %OneLine(&caller), reason = reason.name(), %status, "requests are refused repeatedly");

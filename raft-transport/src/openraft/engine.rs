@@ -45,9 +45,11 @@ where
     C: RaftTypeConfig,
     SM: RaftStateMachine<C>,
 {
-    raft: Arc<OnceLock<Raft<C, SM>>>,
+    running: Arc<OnceLock<Running<C, SM>>>,
     folder: Option<Folder>,
 }
+
+type Running<C, SM> = (Raft<C, SM>, Arc<Observed>);
 
 impl<C, SM> OpenRaft<C, SM>
 where
@@ -103,11 +105,15 @@ where
         observed.progress().window = Duration::from_millis(window.saturating_mul(2));
         let age = move || Some(metrics.borrow_watched().last_quorum_acked?.elapsed());
         let _ = observed.majority_age.set(Box::new(age));
-        let _ = self.raft.set(raft);
+        let _ = self.running.set((raft, observed));
     }
 
     fn raft(&self) -> Result<&Raft<C, SM>> {
-        self.raft
+        Ok(&self.running()?.0)
+    }
+
+    fn running(&self) -> Result<&Running<C, SM>> {
+        self.running
             .get()
             .ok_or_else(|| Status::unavailable("this member is starting"))
     }
@@ -150,12 +156,11 @@ where
         from: MemberId,
         message: &RaftMessage,
     ) -> Result<(AppendEntriesRequest<C>, Option<Status>)> {
-        let raft = self.raft()?;
+        let (raft, observed) = self.running()?;
         let applied = applied(raft);
         let (request, unreadable) = read_entries::<C>(&message.payload, applied)?;
         let request = self.check_store(request)?;
         self.check_leader(from, &request.vote).await?;
-        let observed = Observed::of(raft);
         let refusal = unreadable.map(|it| observed.cannot_read(*raft.node_id(), message.term, it));
         let mut progress = observed.progress();
         progress.committed(request.leader_commit.as_ref().map(|it| it.index), applied);
@@ -210,7 +215,7 @@ where
     SM: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     async fn ask(&self, from: MemberId, ask: Ask, message: RaftMessage) -> Result<RaftMessage> {
-        let raft = self.raft()?;
+        let (raft, observed) = self.running()?;
         match ask {
             Ask::Vote | Ask::PreVote => {
                 let (mut request, notes) = self.open::<VoteRequest<C>>(&message)?;
@@ -229,7 +234,6 @@ where
                 let mut answer = answer.map_err(stopped)?;
                 answer.vote_granted &= is_permitted;
                 let answer = self.with_store(answer);
-                let observed = Observed::of(raft);
                 let roster = observed
                     .roster
                     .get()
@@ -261,9 +265,7 @@ where
                 // Leaders of earlier releases do not tell whether they have a majority.
                 let (_, notes) = self.open::<AppendEntriesRequest<C>>(&message)?;
                 if let Some(age) = notes.map_or(Some(0), |it| it.majority_age_ms) {
-                    Observed::of(raft)
-                        .progress()
-                        .confirm(Duration::from_millis(age));
+                    observed.progress().confirm(Duration::from_millis(age));
                 }
                 self.seal(from_heartbeat(
                     raft.append_entries(request).await.map_err(stopped)?,
@@ -282,12 +284,14 @@ where
 
     async fn snapshot(&self, from: MemberId, received: ReceivedSnapshot) -> Result<RaftMessage> {
         let head = read_snapshot::<C>(received.payload()).inspect_err(|status| {
-            let Some(raft) = self.raft.get() else { return };
+            let Some((raft, observed)) = self.running.get() else {
+                return;
+            };
             let unreadable = Unreadable {
                 index: applied(raft).map_or(0, |it| it + 1),
                 cause: status.message().to_owned(),
             };
-            Observed::of(raft).cannot_read(*raft.node_id(), received.term(), unreadable);
+            observed.cannot_read(*raft.node_id(), received.term(), unreadable);
         });
         let (vote, meta) = self.check_store(head?)?;
         self.check_leader(from, &vote).await?;
@@ -329,7 +333,7 @@ where
     }
 
     fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {
-        Some(Observed::of(self.raft.get()?))
+        Some(Arc::<Observed>::clone(&self.running.get()?.1))
     }
 
     fn event(&self, event: Event) {
@@ -339,7 +343,7 @@ where
             standing: Standing::Up,
             ..
         } = event
-            && let Some(raft) = self.raft.get().cloned()
+            && let Ok(raft) = self.raft().cloned()
             && tokio::runtime::Handle::try_current().is_ok()
         {
             spawn(async move {
@@ -356,7 +360,7 @@ where
 {
     fn clone(&self) -> Self {
         Self {
-            raft: Arc::clone(&self.raft),
+            running: Arc::clone(&self.running),
             folder: self.folder.clone(),
         }
     }
@@ -369,7 +373,7 @@ where
 {
     fn default() -> Self {
         Self {
-            raft: Arc::default(),
+            running: Arc::default(),
             folder: None,
         }
     }
@@ -382,7 +386,7 @@ where
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OpenRaft")
-            .field("started", &self.raft.get().is_some())
+            .field("started", &self.running.get().is_some())
             .finish()
     }
 }

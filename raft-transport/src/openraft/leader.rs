@@ -91,8 +91,8 @@ where
     /// Returns a channel to the application's services on the current leader, on the connections of the transport.
     ///
     /// While this member leads, calls go to `local`, which has the same services, without the layers of the server. Calls wait for an election.
-    /// They are sent again only if no
-    /// handler has seen them, or if their method is idempotent. A call that a former leader does not answer fails with `UNAVAILABLE`.
+    /// They are sent again only if no handler has seen them, or if their method is idempotent. A call that a former leader does not answer
+    /// fails with `UNAVAILABLE`.
     ///
     /// The other members call with the key or certificate of their transport. The services must check their callers themselves.
     #[must_use]

@@ -121,3 +121,48 @@ pub(super) const SECOND_FORMAT: Format = Format {
 };
 
 const FIRST_BYTES: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use openraft::{entry::RaftEntry, testing::log_id};
+    use redb::{ReadableDatabase as _, backends::InMemoryBackend};
+
+    use super::*;
+
+    openraft::declare_raft_types!(Before: D = String, R = ());
+    openraft::declare_raft_types!(After: D = u8, R = ());
+
+    #[test]
+    fn the_migration_purges_an_unreadable_entry_only_if_the_snapshot_has_it() {
+        let database = Database::builder()
+            .create_with_backend(InMemoryBackend::new())
+            .unwrap();
+        let writing = database.begin_write().unwrap();
+        // Only an empty string is also a number in postcard.
+        for (index, command) in (1..).zip(["", "old", ""]) {
+            let entry = RaftEntry::new_normal(log_id::<Before>(1, 1, index), command.to_owned());
+            let (_, bytes) = encode::<Before>(&entry, Encoding::Postcard).unwrap();
+            writing
+                .open_table(LOG)
+                .unwrap()
+                .insert(index, bytes.as_slice())
+                .unwrap();
+        }
+        writing.commit().unwrap();
+        let migrated = |snapshot| {
+            let result = migrate::<After>(&database, Path::new("log.redb"), Some(snapshot));
+            let log = database.begin_read().unwrap().open_table(LOG).unwrap();
+            (
+                result.is_ok(),
+                Vec::from_iter(log.iter().unwrap().map(|it| it.unwrap().0.value())),
+            )
+        };
+        assert_eq!(migrated(1), (false, vec![1, 2, 3]));
+        assert_eq!(migrated(2), (true, vec![3]));
+        let meta = database.begin_read().unwrap().open_table(META).unwrap();
+        let purged = entry::log_id::<After>(meta.get(PURGED).unwrap().unwrap().value())
+            .unwrap()
+            .0;
+        assert_eq!(purged.index, 2);
+    }
+}

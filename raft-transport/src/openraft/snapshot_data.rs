@@ -88,3 +88,29 @@ impl<D: SnapshotData> SnapshotData for Box<D> {
         D::from_file(file).map(Self::new)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_sent_from_its_start_and_outlives_its_name() {
+        let path =
+            std::env::temp_dir().join(format!("blixard-snapshot-data-{}", std::process::id()));
+        let content = Vec::from_iter((0..100_000_u32).flat_map(u32::to_le_bytes));
+        let mut written = File::create_new(&path).unwrap();
+        written.write_all(&content).unwrap();
+        let mut received = File::from_file(SnapshotFile::open(path.clone()).unwrap()).unwrap();
+        std::fs::remove_file(path).unwrap();
+
+        let sent = Box::new(tokio::fs::File::from_std(written))
+            .into_file()
+            .unwrap();
+        assert!(Vec::from_file(sent).unwrap() == content);
+        let mut read = Vec::new();
+        received.read_to_end(&mut read).unwrap();
+        assert!(read == content);
+    }
+}

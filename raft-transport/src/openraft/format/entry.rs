@@ -75,6 +75,9 @@ pub(crate) fn write<C: RaftTypeConfig>(
     };
     attempt(preferred).or_else(|cause| {
         static LINE: LogLimiter<60> = LogLimiter::new();
+        if preferred == Encoding::Postcard {
+            return Err(cause);
+        }
         let read = attempt(Encoding::Postcard).map_err(|_| &cause)?;
         if LINE.permit().is_some() {
             tracing::warn!(entry = entry.index(), cause = %OneLine(&cause), "an entry fits only postcard: do not change its type while a log contains it");

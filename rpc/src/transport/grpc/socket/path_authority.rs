@@ -1,8 +1,11 @@
-//! [`PathAuthority`]: accepts the path of a Unix socket as the `:authority` of requests.
+//! [`PathAuthority`]: accepts the path of a Unix socket, or a list of addresses, as the `:authority` of requests.
 //!
 //! Clients of a Unix socket have no host name, and some clients send the path of the socket instead. grpcio and grpc-swift percent-encode
 //! the path, and grpc-java sends it unchanged. The `http` crate accepts neither as an authority, so `h2` would reset the stream with
 //! `PROTOCOL_ERROR` before the server sees the request. [`Rewriter`] replaces the invalid characters in place while the bytes are read.
+//!
+//! For a target such as `ipv4:HOST:PORT,HOST:PORT`, grpcio sends the whole list, without the Huffman code. An authority can have only one port,
+//! so the rewriter replaces everything from the first comma on.
 //!
 //! The rewriter does not need the state that HPACK keeps for a connection, because each replacement has the same length as the original,
 //! both encoded and decoded:
@@ -45,14 +48,17 @@ const ENDS: [u16; 15] = [
 #[derive(Debug)]
 pub(crate) struct PathAuthority<I> {
     io: I,
-    /// `None` if the client has connected by a host name or an IP address.
+    /// `None` once the first request has shown that the client sends a valid authority.
     rewriter: Option<Rewriter>,
 }
 
 impl<I> PathAuthority<I> {
-    /// Wraps a connection before its first byte was read. If `is_local` is `false`, the data is not changed.
+    /// Wraps a connection before its first byte was read. If `is_local` is `false`, only lists of addresses are changed.
     pub(crate) fn new(io: I, is_local: bool) -> Self {
-        let rewriter = is_local.then(Rewriter::default);
+        let rewriter = Some(Rewriter {
+            is_remote: !is_local,
+            ..Rewriter::default()
+        });
         Self { io, rewriter }
     }
 }
@@ -68,6 +74,8 @@ impl<I: AsyncRead + Unpin> AsyncRead for PathAuthority<I> {
         if let Some(rewriter) = &mut self.rewriter {
             rewriter.rewrite(&mut out.filled_mut()[before..]);
         }
+        self.rewriter
+            .take_if(|it| it.is_remote && it.requests > 1 && !it.has_list);
         polled
     }
 }
@@ -89,6 +97,11 @@ struct Rewriter {
     /// Remaining bytes of the priority.
     priority: usize,
     block: Block,
+    is_remote: bool,
+    requests: u8,
+    /// Whether the current byte follows a comma in an authority, and whether any byte has.
+    is_in_list: bool,
+    has_list: bool,
 }
 
 impl Rewriter {
@@ -109,6 +122,7 @@ impl Rewriter {
                     self.priority = if has(PRIORITY) { 5 } else { 0 };
                     if kind == HEADERS {
                         self.block = Block::Field;
+                        self.requests = self.requests.saturating_add(1);
                     }
                 }
                 Piece::Payload => self.rewrite_payload(&mut bytes[..len]),
@@ -129,7 +143,21 @@ impl Rewriter {
             } else if self.priority > 0 {
                 self.priority -= 1;
             } else {
-                self.block = self.block.after(byte);
+                let is_authority = matches!(
+                    self.block,
+                    Block::Text {
+                        text: Text::Value { is_authority: true },
+                        code: None,
+                        ..
+                    }
+                );
+                self.is_in_list = is_authority && (self.is_in_list || *byte == b',');
+                self.has_list |= self.is_in_list;
+                let mut replacement = if self.is_in_list { b'-' } else { *byte };
+                self.block = self.block.after(&mut replacement);
+                if self.is_in_list || !self.is_remote {
+                    *byte = replacement;
+                }
             }
         }
     }
@@ -331,11 +359,11 @@ mod tests {
     }
 
     /// Returns the authorities that `h2` decodes from the five requests on a connection, which delivers at most `at_once` bytes per read.
-    async fn authorities(sent: &[u8], at_once: usize) -> Vec<String> {
+    async fn authorities(sent: &[u8], at_once: usize, is_local: bool) -> Vec<String> {
         let (mut client, server) = duplex(at_once);
         let (mut replies, mut requests) = tokio::io::split(&mut client);
         let server = async {
-            let io = PathAuthority::new(server, true);
+            let io = PathAuthority::new(server, is_local);
             let mut h2 = h2::server::handshake(io).await.unwrap();
             let mut seen = Vec::new();
             while seen.len() < 5 {
@@ -357,7 +385,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn paths_of_sockets_are_accepted_in_every_encoding() {
+    async fn paths_of_sockets_and_lists_of_addresses_are_accepted_in_every_encoding() {
         let by_name = b"\x40\x0a:authority";
         for (literal, seen) in [
             // grpcio 1.85 sends a literal name, and the path percent-encoded.
@@ -376,6 +404,11 @@ mod tests {
             ),
             (authority(b"\x41", b"localhost:50051"), "localhost:50051"),
             (authority(b"\x41", b"[::1]:50051"), "[::1]:50051"),
+            (
+                authority(by_name, b"1.1.1.1:5,1.1.1.2:5"),
+                "1.1.1.1:5----------",
+            ),
+            (authority(by_name, b"[::1]:5,[::2]:5"), "[::1]:5--------"),
         ] {
             let first = [REQUEST, &literal].concat();
             let (start, end) = first.split_at(REQUEST.len() + 5);
@@ -396,7 +429,7 @@ mod tests {
             ]
             .concat();
             for at_once in [1, 7, 64 * 1024] {
-                let all = authorities(&sent, at_once).await;
+                let all = authorities(&sent, at_once, !seen.contains(':')).await;
                 assert_eq!(all, [seen; 5], "{at_once} bytes at once");
             }
         }
