@@ -11,14 +11,9 @@ use std::{
 use blixard_rpc::{
     CallOptions, Channel, Code, Dispatch, Layer, Result, Router, Status,
     call::{Request, Response},
-    codec::Codec,
-    connect,
-    dispatch::BoxFuture,
-    iroh_service,
-    method::{MethodDescriptor, ServiceDescriptor},
+    connect, iroh_service,
     middleware::{Authorize, Caller, Limit, Measure, Retry},
     observe::Metrics,
-    peers::ChannelState,
     serve,
 };
 
@@ -64,25 +59,9 @@ impl<D: Dispatch> Dispatch for Saying<D> {
         result
     }
 
-    // Layers forward the other methods to the inner dispatch.
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.0.resolve(path)
-    }
-
-    fn destination(&self) -> Option<blixard_rpc::peers::Destination> {
-        self.0.destination()
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        self.0.channel_state()
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        self.0.close_channel()
+    // The other methods of `Dispatch` ask this one.
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.0)
     }
 }
 

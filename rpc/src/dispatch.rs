@@ -32,6 +32,32 @@ pub trait Dispatch: Send + Sync + 'static {
     /// Returns the status of a call that failed before it had a response. A later failure is the last item of the response's body.
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send;
 
+    /// Returns the dispatch that this one wraps. The defaults of all methods below ask that dispatch, so a layer implements only this
+    /// method and [`dispatch`](Self::dispatch).
+    ///
+    /// # Examples
+    /// ```
+    /// use blixard_rpc::{Channel, Dispatch, Memory, Result, Router, call::{Request, Response}};
+    ///
+    /// struct Logged<D>(D);
+    ///
+    /// impl<D: Dispatch> Dispatch for Logged<D> {
+    ///     async fn dispatch(&self, request: Request) -> Result<Response> {
+    ///         println!("{}", request.method.path());
+    ///         self.0.dispatch(request).await
+    ///     }
+    ///
+    ///     fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+    ///         Some(&self.0)
+    ///     }
+    /// }
+    ///
+    /// assert!(Channel::new(Logged(Memory::new(Router::new()))).state().is_connected());
+    /// ```
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        None::<&Channel>
+    }
+
     /// Same as [`dispatch`](Self::dispatch), but returns a boxed future. [`Channel`] calls this method. Implementations that already have a
     /// boxed future override it, so that the future is not boxed twice.
     #[doc(hidden)]
@@ -55,30 +81,32 @@ pub trait Dispatch: Send + Sync + 'static {
     /// Protobuf is always correct. A transport returns postcard only if it knows that the peer has the same schema. The answer can change
     /// when a connection is replaced.
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        let _ = service;
-        Codec::Protobuf
+        self.inner_dispatch()
+            .map_or(Codec::Protobuf, |it| it.codec(service))
     }
 
     /// Returns the method with this path, if this dispatch serves it. The server of a transport calls this method first, so that the layers
     /// behind it receive a known method.
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        let _ = path;
-        None
+        self.inner_dispatch()?.resolve(path)
     }
 
-    /// Closes the connections below this dispatch, for [`Channel::close`]. Client middleware forwards
-    /// this method. By default, the connections stay open until they are dropped.
+    /// Closes the connections below this dispatch, for [`Channel::close`]. Without an inner dispatch,
+    /// the connections stay open until they are dropped.
     ///
     /// # Errors
     /// Fails if a connection cannot be closed. Failed one-way calls are left to [`Channel::flush`].
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(ready(Ok(())))
+        match self.inner_dispatch() {
+            Some(inner) => inner.close_channel(),
+            None => Box::pin(ready(Ok(()))),
+        }
     }
 
-    /// Returns the state of the connections below this dispatch, for [`Channel::state`]. Client
-    /// middleware forwards this method.
+    /// Returns the state of the connections below this dispatch, for [`Channel::state`].
     fn channel_state(&self) -> ChannelState {
-        ChannelState::Unknown
+        self.inner_dispatch()
+            .map_or(ChannelState::Unknown, Dispatch::channel_state)
     }
 
     /// Returns whether the calls of this path never compute, and may begin on the task of their connection.
@@ -88,18 +116,18 @@ pub trait Dispatch: Send + Sync + 'static {
         false
     }
 
-    /// Returns the destination below this dispatch. Client middleware forwards this method.
+    /// Returns the destination below this dispatch.
     ///
-    /// With the default, [`Channel::flush`] covers only the calls through that channel, and
+    /// Without a destination, [`Channel::flush`] covers only the calls through that channel, and
     /// [`Channel::states`] has to sample the state.
     fn destination(&self) -> Option<Destination> {
-        None
+        self.inner_dispatch()?.destination()
     }
 
     /// Returns the limits that clients and servers apply to the calls that they pass to this dispatch.
-    /// Client middleware forwards this method.
     fn size_limits(&self) -> SizeLimits {
-        SizeLimits::new()
+        self.inner_dispatch()
+            .map_or(SizeLimits::new(), Dispatch::size_limits)
     }
 }
 
@@ -112,33 +140,13 @@ impl<D: Dispatch> Dispatch for Arc<D> {
         (**self).dispatch_boxed(request)
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        (**self).codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        (**self).resolve(path)
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        (**self).close_channel()
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        (**self).channel_state()
-    }
-
     #[inline]
     fn is_inline(&self, path: &str) -> bool {
         (**self).is_inline(path)
     }
 
-    fn destination(&self) -> Option<Destination> {
-        (**self).destination()
-    }
-
-    fn size_limits(&self) -> SizeLimits {
-        (**self).size_limits()
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&**self)
     }
 }
 
@@ -183,40 +191,6 @@ pub trait Layer: Send + Sync + 'static {
         channel
     }
 }
-
-/// Implements the methods of [`Dispatch`] that no middleware changes, by calling the inner dispatch.
-macro_rules! as_inner {
-    () => {
-        fn close_channel(&self) -> $crate::dispatch::BoxFuture<'_, $crate::status::Result<()>> {
-            self.inner.close_channel()
-        }
-
-        fn size_limits(&self) -> $crate::size_limits::SizeLimits {
-            self.inner.size_limits()
-        }
-
-        fn destination(&self) -> Option<$crate::connection::Destination> {
-            self.inner.destination()
-        }
-
-        fn channel_state(&self) -> $crate::connection::ChannelState {
-            self.inner.channel_state()
-        }
-
-        fn codec(
-            &self,
-            service: &'static $crate::method::ServiceDescriptor,
-        ) -> $crate::call::Codec {
-            self.inner.codec(service)
-        }
-
-        fn resolve(&self, path: &str) -> Option<&'static $crate::method::MethodDescriptor> {
-            self.inner.resolve(path)
-        }
-    };
-}
-
-pub(crate) use as_inner;
 
 /// State that several instances of one layer share.
 #[derive(Debug, Default)]
@@ -284,8 +258,8 @@ pub trait Connect: Send + Sync + 'static {
 
     /// Asks a member of a group whether it is serving. Returns `None` if it has no such service.
     #[doc(hidden)]
-    fn is_serving(connection: &Self::Connection) -> BoxFuture<'_, Option<bool>> {
-        let _ = connection;
+    fn is_serving(member: Channel) -> BoxFuture<'static, Option<bool>> {
+        drop(member);
         Box::pin(ready(None))
     }
 }

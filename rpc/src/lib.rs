@@ -206,7 +206,7 @@ pub use dispatch::{Channel, Connect, Dispatch, Layer};
 pub use message::Message;
 pub use metadata::Metadata;
 pub use method::Priority;
-pub use platform::block_on;
+pub use platform::{block_on, task::spawn};
 pub use pool::{Pool, PoolConfig, PooledChannel};
 #[cfg(feature = "json")]
 #[doc(inline)]

@@ -1,35 +1,19 @@
-//! The operations of callers. Each checks its own result.
+//! The operations of callers among several faults. Each checks its own result.
 
-use std::{collections::BTreeSet, iter::once, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use blixard_rpc::{
-    CallOptions, Channel, Code, Context, Group, Result, Status, Streaming, observe::Metrics,
-    peers::ConnectedPeers,
-};
+use blixard_rpc::{Code, Context, Group, Result, Status, Streaming, peers::ConnectedPeers};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    ledger::{Kind, Ledger, Node, SECOND},
-    nodes::{Close, Posted},
-    service::{ITEMS, Item, Job, Work as _, WorkClient},
+    caller::{Caller, SLACK},
+    causes::{Kind, Trouble},
+    ledger::Node,
+    plan::{Plan, Shape, Step},
+    service::{Item, Work as _, WorkClient, item},
+    settings::{MS, SECOND},
 };
-
-/// A handle of a destination.
-#[derive(Clone)]
-pub struct Caller {
-    pub ledger: Ledger,
-    pub from: Node,
-    /// The nodes that may answer.
-    pub to: Vec<Node>,
-    pub channel: Channel,
-    pub posted: Posted,
-    pub metrics: Metrics,
-    pub is_duplex: bool,
-    pub close: Option<Close>,
-    /// Whether the client has removed the server from its group.
-    pub is_removed: bool,
-}
 
 /// The receivers of a broadcast.
 pub enum All {
@@ -40,110 +24,97 @@ pub enum All {
 impl Caller {
     /// Makes a call of a random shape.
     pub async fn call(self) {
-        let (ledger, began) = (&self.ledger, self.ledger.elapsed());
+        let ledger = &self.ledger;
         let size = || ledger.pick(&[0, 0, 0, 0, 0, 100, 100, 30_000, 200_000]);
-        let job = Job {
-            work_ms: ledger.pick(&[0, 0, 20, 300]),
+        let plan = Plan {
+            request_bytes: size(),
             reply_bytes: size(),
-            padding: vec![0; size() as usize].into(),
-            is_missing: ledger.below(10) == 0,
-            calls_back: self.is_duplex && ledger.below(4) == 0,
-            ..self.job()
+            items: ledger.pick(&[1, 2, 4]),
+            gap: MS * ledger.pick(&[0, 20]),
+            steps: Vec::from_iter(ledger.one_in(10).then_some(Step::Fail(Code::NotFound))),
+            calls_back: (self.is_duplex && ledger.one_in(4)).then_some(0),
+            cancel_after: ledger.one_in(12).then(|| MS * ledger.below(30) as u32),
+            waits: ledger.one_in(6),
+            has_metadata: ledger.one_in(3),
+            ..ledger
+                .pick(&Shape::ANSWERED)
+                .taking(MS * ledger.pick(&[0, 0, 20, 300, 4000, 6000]))
         };
-        let (id, deadline) = (job.id, ledger.pick(&[2, 15, 15]) * SECOND);
-        let options = CallOptions::new().deadline(deadline);
-        let client = WorkClient::new(self.channel.clone()).with(if ledger.below(6) == 0 {
-            options.wait_for_server()
-        } else {
-            options
-        });
-        let shape = ledger.pick(&["once", "once", "again", "download", "upload", "chat"]);
-        let jobs = Streaming::from_iter(once(job.clone()).chain((0..ITEMS).map(|id| Job {
-            id,
-            ..Job::default()
-        })));
-        let call = async {
-            let items = match shape {
-                "once" => {
-                    return Ok(client
-                        .once(&Context::background(), job.clone())
-                        .await?
-                        .number
-                        == id);
-                }
-                "again" => return Ok(client.again(job.clone()).await?.number == id),
-                "upload" => return Ok(client.upload(jobs).await?.number == id),
-                "download" => client.download(job.clone()).await?,
-                _ => client.chat(jobs).await?,
+        let plan = Plan {
+            deadline: Some(plan.duration() + SECOND * ledger.pick(&[2, 15, 15])),
+            ..plan
+        };
+        let is_closed =
+            self.from >= ledger.servers && self.close.as_ref().is_some_and(|it| it.get().is_some());
+        let is_large = plan.request_bytes.max(plan.reply_bytes) > ledger.settings.max_bytes;
+        let call = self.make(plan).await;
+        let (id, faults) = (call.id, self.faults(call.began));
+        if let Err(status) = &call.result {
+            let is_planned = matches!(status.code(), Code::NotFound | Code::Cancelled)
+                && status.message() == "as planned"
+                || is_large && status.code() == Code::ResourceExhausted;
+            // A handler passes on the refusal of its call back. That has the code `FAILED_PRECONDITION` if its connection has ended.
+            let is_passed_on = call.plan.calls_back.is_some()
+                && matches!(status.code(), Code::FailedPrecondition | Code::Unavailable);
+            let status = if is_passed_on {
+                &Status::unavailable("").with_not_accepted()
+            } else {
+                status
             };
-            Ok::<_, Status>(
-                items
-                    .collect()
-                    .await?
-                    .iter()
-                    .map(|it| it.number)
-                    .eq(0..ITEMS),
-            )
-        };
-        ledger.note(format!(
-            "call {id}: {shape} to {:?}, {} and {} bytes",
-            self.to,
-            job.padding.len(),
-            job.reply_bytes
-        ));
-        if ledger.below(12) == 0 {
-            return drop(timeout(Duration::from_millis(ledger.random(0..30)), call).await);
-        }
-        let is_closed = self.close.as_ref().is_some_and(|it| it.get().is_some());
-        let Ok(result) = timeout(deadline + SECOND / 100, call).await else {
-            return ledger.check(false, || format!("3: call {id} outlasts its deadline"));
-        };
-        ledger.note(format!("call {id}: {result:?}"));
-        let is_large = job.padding.len().max(job.reply_bytes as usize) > ledger.max_bytes;
-        let is_answer = match &result {
-            Ok(is_complete) => {
-                ledger.check(*is_complete, || format!("1: call {id} has a wrong answer"));
-                ledger.check(!is_large, || format!("8: call {id} exceeds the size limit"));
-                if self.from < ledger.servers {
-                    ledger.check(self.metrics.render().contains("client"), || {
-                        format!("8: no metric counts call {id}")
-                    });
-                } else {
-                    ledger.check(!is_closed, || {
-                        format!("4: call {id} passes a closed channel")
-                    });
-                }
-                true
-            }
-            Err(status) => {
-                status.code() == Code::NotFound
-                    || is_large && status.code() == Code::ResourceExhausted
-            }
-        };
-        let took = ledger.elapsed() - began;
-        ledger.check(!self.is_calm(began) || is_answer && took < SECOND, || {
-            format!("5: without a fault, call {id} took {took:?}: {result:?}")
-        });
-        if result.is_err_and(|it| !it.was_accepted()) {
-            sleep(10 * SECOND).await;
-            ledger.check(ledger.runs(id).is_empty(), || {
-                format!("1: call {id} ran, but was not accepted")
+            let has_cause = faults.iter().any(|it| {
+                it.explains(
+                    status,
+                    !status.was_accepted() || call.plan.waits || call.plan.may_repeat(),
+                    ledger.elapsed(),
+                    &ledger.settings,
+                )
             });
+            ledger.check(is_planned || has_cause, || {
+                format!("5: call {id} ends with {status:?}, which {faults:?} cannot cause")
+            });
+        } else {
+            ledger.check(!is_large, || format!("8: call {id} exceeds the size limit"));
+            ledger.check(!is_closed, || {
+                format!("4: call {id} passes a closed channel")
+            });
+            ledger.check(
+                self.from >= ledger.servers || self.metrics.render().contains("client"),
+                || format!("8: no metric counts call {id}"),
+            );
         }
+        ledger.check(
+            !faults.is_empty() || call.took < call.plan.duration() + SECOND,
+            || format!("5: without a fault, call {id} took {:?}", call.took),
+        );
+        sleep(SLACK).await;
+        ledger.check(
+            !self.is_calm(call.began) || ledger.runs(id).iter().all(|it| it.ended.is_some()),
+            || format!("3: the handler of call {id} outlasts its caller"),
+        );
     }
 
     pub async fn post(self) {
-        for _ in 0..self.ledger.pick(&[1, 3]) {
-            let job = Job {
-                work_ms: self.ledger.pick(&[0, 100]),
-                padding: vec![0; self.ledger.pick(&[0, 0, 40_000])].into(),
-                ..self.job()
+        let (ledger, mut ids) = (&self.ledger, Vec::new());
+        for _ in 0..ledger.pick(&[1, 3, 8]) {
+            let plan = Plan {
+                request_bytes: ledger.pick(&[0, 0, 0, 70_000]),
+                ..Shape::Post.taking(MS * ledger.pick(&[0, 100]))
             };
-            let id = job.id;
-            client(self.channel.clone()).post(job).await;
-            self.ledger
-                .note(format!("call {id}: posted to {:?}", self.to));
+            let id = self.make(plan.within(20 * SECOND)).await.id;
             self.posted.lock().unwrap().push(id);
+            ids.push(id);
+        }
+        // A balanced call that is sent again goes to any member.
+        if self.to.len() == 1 && ledger.one_in(2) {
+            self.clone().flush(false).await;
+            let is_unreported = self.posted.lock().unwrap().contains(&ids[0])
+                && self
+                    .faults(Duration::ZERO)
+                    .iter()
+                    .all(|it| it.kind != Kind::Closed);
+            ledger.check(!is_unreported || ledger.are_in_order(&ids), || {
+                format!("10: the calls {ids:?} have begun out of order")
+            });
         }
     }
 
@@ -224,19 +195,13 @@ impl Caller {
         let sick_before = sick();
         let calls = (0..140).map(async |number| {
             sleep(SECOND / 40 * number).await;
-            let job = Job {
-                work_ms: 20,
-                ..self.job()
-            };
-            (
-                job.id,
-                client(self.channel.clone())
-                    .once(&Context::background(), job)
-                    .await,
-            )
+            let call = self
+                .make(Shape::Once.taking(20 * MS).within(20 * SECOND))
+                .await;
+            (call.id, call.result)
         });
         let results = join_all(calls).await;
-        match self.faults(began)[..] {
+        match Vec::from_iter(self.faults(began).iter().map(|it| it.kind))[..] {
             [] | [Kind::Restart] => {
                 let failed = results.iter().find(|it| it.1.is_err());
                 ledger.check(failed.is_none(), || {
@@ -249,7 +214,7 @@ impl Caller {
                 let hits = |from: usize| {
                     results[from..]
                         .iter()
-                        .filter(|it| it.1.is_err() || ledger.runs(it.0) == sick_before)
+                        .filter(|it| it.1.is_err() || ledger.nodes(it.0) == sick_before)
                         .count()
                 };
                 let hit = hits(40);
@@ -263,18 +228,28 @@ impl Caller {
     }
 
     pub async fn quorum(self, group: Group) {
-        let job = Job {
-            is_for_all: true,
-            ..self.job()
-        };
-        let (id, began) = (job.id, self.ledger.elapsed());
+        let (id, began) = (
+            self.ledger.add_call(
+                self.from,
+                Plan {
+                    is_for_all: true,
+                    ..Shape::Again.quick()
+                },
+            ),
+            self.ledger.elapsed(),
+        );
         let result = group
-            .call_all(async move |to| client(to).again(job).await)
+            .call_all(async move |to| {
+                WorkClient::new(to)
+                    .with(20 * SECOND)
+                    .again(&Context::background(), item(id, 0))
+                    .await
+            })
             .quorum(2)
             .await;
         let distinct = |nodes| BTreeSet::from_iter(nodes).len();
         match result {
-            Ok(_) => self.ledger.check(distinct(self.ledger.runs(id)) >= 2, || {
+            Ok(_) => self.ledger.check(distinct(self.ledger.nodes(id)) >= 2, || {
                 format!("6: one server is a quorum for call {id}")
             }),
             Err(status) => self.ledger.check(
@@ -289,9 +264,11 @@ impl Caller {
         self.ledger.note("broadcasts");
         for _ in 0..20 {
             let post = async |to| -> Result<()> {
-                let job = self.job();
-                let id = job.id;
-                client(to).post(job).await;
+                let id = self
+                    .through(to)
+                    .make(Shape::Post.quick().within(20 * SECOND))
+                    .await
+                    .id;
                 if matches!(all, All::Members(_)) {
                     self.posted.lock().unwrap().push(id);
                 }
@@ -310,17 +287,7 @@ impl Caller {
         }
     }
 
-    fn job(&self) -> Job {
-        let runs = &mut self.ledger.facts().runs;
-        runs.push(Vec::new());
-        Job {
-            id: runs.len() as u64 - 1,
-            caller: self.from as u32,
-            ..Job::default()
-        }
-    }
-
-    fn faults(&self, since: Duration) -> Vec<Kind> {
+    fn faults(&self, since: Duration) -> Vec<Trouble> {
         let is_dismissed = |to: &Node| {
             self.ledger
                 .facts()
@@ -328,17 +295,19 @@ impl Caller {
                 .keys()
                 .any(|it| [(self.from, *to), (*to, self.from)].contains(it))
         };
+        let mut faults = self.ledger.faults(self.from, &self.to, since);
         if self.close.is_some() || self.is_removed || self.to.iter().any(is_dismissed) {
-            return vec![Kind::Outage];
+            faults.push(Trouble {
+                nodes: [self.from; 2],
+                kind: Kind::Closed,
+                began: since,
+                ended: None,
+            });
         }
-        self.ledger.faults(self.from, &self.to, since)
+        faults
     }
 
     fn is_calm(&self, since: Duration) -> bool {
         self.faults(since).is_empty()
     }
-}
-
-fn client(channel: Channel) -> WorkClient {
-    WorkClient::new(channel).with(CallOptions::new().deadline(20 * SECOND))
 }

@@ -28,7 +28,7 @@ use blixard_rpc::{
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{sleep, timeout};
 
-use crate::ledger::SECOND;
+use crate::settings::SECOND;
 
 #[iroh_service]
 pub trait Desk {
@@ -79,7 +79,7 @@ impl Desk for Clerk {
     }
 }
 
-fn desk() -> Router {
+pub fn desk() -> Router {
     DeskServer::new(Clerk).into()
 }
 
@@ -408,7 +408,7 @@ fn a_revocation_overtakes_a_slow_admission_and_a_long_grace_period() {
 
 /// Gives all peers one standing.
 #[derive(Clone)]
-struct Everyone(Arc<Mutex<Standing>>);
+pub struct Everyone(pub Arc<Mutex<Standing>>);
 
 impl Layer for Everyone {
     type Dispatch<D: Dispatch> = D;

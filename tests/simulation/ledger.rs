@@ -7,31 +7,43 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::testing::{Host, Simulation};
+use blixard_rpc::{
+    Context,
+    testing::{Host, Simulation},
+};
+
+use crate::{
+    causes::{Kind, Trouble, effective},
+    plan::{Plan, Step},
+    settings::Settings,
+};
 
 /// Index of a host. Servers come first.
 pub type Node = usize;
-
-pub const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct Ledger {
     sim: Simulation,
     pub servers: usize,
     pub hosts: Arc<[Host]>,
-    /// Limit for messages on the servers. Clients allow more.
-    pub max_bytes: usize,
-    pub has_logins: bool,
-    pub is_inspected: bool,
-    /// Whether all hosts ping once a minute.
-    pub is_quiet: bool,
+    pub settings: Arc<Settings>,
     facts: Arc<Mutex<Facts>>,
 }
 
 #[derive(Default)]
 pub struct Facts {
-    /// The nodes whose handlers have begun each call.
-    pub runs: Vec<Vec<Node>>,
+    /// The calls by their ids.
+    pub calls: Vec<Call>,
+    runs: u64,
+    /// The times at which connections have reached the hook `admit` of any server.
+    pub dials: Vec<Duration>,
+    pub health_checks: usize,
+    pub script: Option<crate::script::Script>,
+    /// What the hooks of a server do instead of passing, and what all its handlers do instead of their plans.
+    pub hooks: BTreeMap<(Node, Hook), Step>,
+    pub moods: BTreeMap<Node, Step>,
+    /// For a server whose services use one transport: the first call since then, and whether that is gRPC.
+    pub moved: BTreeMap<Node, (u64, bool)>,
     pub troubles: Vec<Trouble>,
     /// Time since which a client (first) takes no calls of a server (second).
     pub dismissed: BTreeMap<(Node, Node), Duration>,
@@ -40,23 +52,53 @@ pub struct Facts {
     pub violations: Vec<String>,
 }
 
-/// A fault of a node, or of the route between two nodes.
-pub struct Trouble {
-    pub nodes: [Node; 2],
-    pub kind: Kind,
-    pub ended: Option<Duration>,
+impl Facts {
+    pub const fn next_rank(&mut self) -> u64 {
+        self.runs += 1;
+        self.runs
+    }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Outage,
-    Restart,
-    Sick { fails: bool, reports: bool },
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Hook {
+    Admit,
+    Login,
+}
+
+#[derive(Default)]
+pub struct Call {
+    pub from: Node,
+    pub plan: Plan,
+    pub deadline: Option<Duration>,
+    pub runs: Vec<Run>,
+    /// Number of items that were taken from the sources of its streams.
+    pub produced: usize,
+    /// Whether its caller was told that no handler has seen it.
+    pub is_refused: bool,
+}
+
+/// One run of a handler.
+#[derive(Clone, Debug, Default)]
+pub struct Run {
+    pub node: Node,
+    pub is_grpc: bool,
+    pub began: Duration,
+    /// Position among the beginnings of all handlers.
+    pub rank: u64,
+    pub deadline: Option<Duration>,
+    pub previous_attempts: usize,
+    pub ended: Option<Duration>,
+    /// `false` if the handler has failed or was cancelled.
+    pub is_complete: bool,
+    /// Some handlers keep their context beyond their end.
+    pub context: Option<Context>,
 }
 
 impl Ledger {
-    pub fn new(sim: Simulation) -> Self {
-        let [servers, clients] = [0; 2].map(|_| sim.random(1..4) as usize);
+    pub fn new(sim: Simulation, settings: Settings) -> Self {
+        let Settings {
+            servers, clients, ..
+        } = settings;
         let host = |node| {
             sim.host(&format!(
                 "{}{node}",
@@ -66,22 +108,20 @@ impl Ledger {
         Self {
             hosts: (0..servers + clients).map(host).collect(),
             servers,
-            max_bytes: [50_000, 1 << 20][sim.random(0..2) as usize],
-            has_logins: sim.random(0..2) == 0,
-            is_inspected: sim.random(0..2) == 0,
-            is_quiet: sim.random(0..8) == 0,
+            settings: Arc::new(settings),
             sim,
             facts: Arc::default(),
         }
     }
 
     pub fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.facts.lock().unwrap()
+        self.facts
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Returns the time after the end of a fault within which calls and subscriptions work again.
-    pub fn recovery(&self) -> Duration {
-        SECOND * if self.is_quiet { 60 } else { 30 }
+    pub fn one_in(&self, count: usize) -> bool {
+        self.below(count) == 0
     }
 
     pub fn below(&self, end: usize) -> usize {
@@ -100,8 +140,72 @@ impl Ledger {
         }
     }
 
-    pub fn runs(&self, id: u64) -> Vec<Node> {
-        self.facts().runs[id as usize].clone()
+    pub fn add_call(&self, from: Node, plan: Plan) -> u64 {
+        let calls = &mut self.facts().calls;
+        calls.push(Call {
+            from,
+            deadline: plan.deadline.map(|it| self.elapsed() + it),
+            plan,
+            ..Call::default()
+        });
+        calls.len() as u64 - 1
+    }
+
+    pub fn runs(&self, id: u64) -> Vec<Run> {
+        self.facts().calls[id as usize].runs.clone()
+    }
+
+    /// Returns the nodes whose handlers have begun a call.
+    pub fn nodes(&self, id: u64) -> Vec<Node> {
+        self.runs(id).iter().map(|it| it.node).collect()
+    }
+
+    /// Returns the number of handlers that run.
+    pub fn running(&self) -> usize {
+        self.facts()
+            .calls
+            .iter()
+            .flat_map(|it| &it.runs)
+            .filter(|it| it.ended.is_none())
+            .count()
+    }
+
+    /// Returns whether these calls have begun in their order on each node.
+    pub fn are_in_order(&self, ids: &[u64]) -> bool {
+        (0..self.hosts.len()).all(|node| {
+            ids.iter()
+                .flat_map(|it| self.runs(*it))
+                .filter(|it| it.node == node)
+                .is_sorted_by_key(|it| it.rank)
+        })
+    }
+
+    /// Checks the records of all calls, at the end of a scenario.
+    pub fn check_calls(&self) {
+        let calls = std::mem::take(&mut self.facts().calls);
+        for (id, call) in calls.iter().enumerate() {
+            for run in &call.runs {
+                self.check(!call.is_refused, || {
+                    format!("1: call {id} ran, but was not accepted")
+                });
+                self.check(
+                    run.ended.is_some() && run.context.as_ref().is_none_or(Context::is_cancelled),
+                    || format!("8: the handler of call {id} was left running"),
+                );
+                // A response that its client does not read ends a second later.
+                let limit = run.deadline.map(|it| {
+                    it + Duration::from_millis(if call.plan.shape.downloads() { 1002 } else { 2 })
+                });
+                let was_frozen = self
+                    .faults(run.node, &[], run.began)
+                    .iter()
+                    .any(|it| it.kind == Kind::Silence);
+                self.check(was_frozen || limit.is_none() || run.ended <= limit, || {
+                    format!("3: the handler of call {id} outlasts its deadline: {run:?}")
+                });
+            }
+        }
+        self.facts().calls = calls;
     }
 
     /// Records a fault. The returned function records its end.
@@ -110,6 +214,7 @@ impl Ledger {
         troubles.push(Trouble {
             nodes,
             kind,
+            began: self.elapsed(),
             ended: None,
         });
         let index = troubles.len() - 1;
@@ -117,19 +222,17 @@ impl Ledger {
     }
 
     /// Returns the faults that may affect a call between these nodes that began at `since`.
-    pub fn faults(&self, from: Node, to: &[Node], since: Duration) -> Vec<Kind> {
-        let is_relevant = |it: &&Trouble| {
+    pub fn faults(&self, from: Node, to: &[Node], since: Duration) -> Vec<Trouble> {
+        let is_on_path = |it: &&Trouble| {
             it.nodes
                 .iter()
                 .all(|node| *node == from || to.contains(node))
-                && it.ended.is_none_or(|end| end + self.recovery() > since)
         };
-        self.facts()
-            .troubles
-            .iter()
-            .filter(is_relevant)
-            .map(|it| it.kind)
-            .collect()
+        effective(
+            self.facts().troubles.iter().filter(is_on_path).cloned(),
+            since,
+            &self.settings,
+        )
     }
 
     /// Returns whether a node fails its calls, and whether it reports that it is not serving.

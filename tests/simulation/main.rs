@@ -1,6 +1,6 @@
 //! Generated scenarios in the deterministic simulation. `docs/CONNECTIONS.md` lists the invariants.
 //!
-//! `SEEDS=0..100000` selects other seeds, and `SEEDS=7` prints the timeline of one.
+//! `SEEDS=0..100000` selects other seeds, and `SEEDS=7` prints the timeline of one. `KEEP_GOING=20` stops only after 20 failures.
 #![allow(
     clippy::unwrap_used,
     unreachable_pub,
@@ -8,17 +8,25 @@
     reason = "these are tests"
 )]
 
+mod caller;
 mod calls;
+mod causes;
 mod fleet;
 mod guard;
+mod hooks;
+mod hosts;
 mod ledger;
 mod network;
 mod nodes;
+mod plan;
 mod policy;
 mod rules;
 mod scenario;
+mod script;
 mod service;
+mod settings;
 mod silence;
+mod trials;
 
 use std::{
     env,
@@ -30,7 +38,7 @@ use std::{
 
 use blixard_rpc::testing::simulate;
 
-/// Each test runs every sixteenth seed, so that the seeds use all cores.
+/// Each test runs a sixteenth of the seeds, so that the seeds use all cores.
 mod generated_scenarios_keep_the_invariants {
     macro_rules! parts {
         ($($name:ident)*) => {
@@ -48,13 +56,13 @@ mod generated_scenarios_keep_the_invariants {
 
 #[test]
 fn a_seed_has_one_history_in_every_process() {
-    for seed in seeds().step_by(25) {
+    for seed in seeds().step_by(101) {
         let mut other = Command::new(env::current_exe().unwrap());
         other
             .args(["generated_scenarios", "--nocapture"])
             .env("SEEDS", seed.to_string());
         let there = String::from_utf8(other.output().unwrap().stdout).unwrap();
-        let (here, _) = simulate(seed, scenario::run);
+        let (here, _) = run(seed);
         assert!(
             there.contains(&here),
             "seed {seed} differs at {:?}",
@@ -63,17 +71,26 @@ fn a_seed_has_one_history_in_every_process() {
     }
 }
 
-/// Runs one of `parts` equal parts of the seeds. All parts stop when more than 1 % of the seeds have failed.
+/// Runs one of `parts` equal parts of the seeds. All parts stop after a failure.
 fn check_seeds(part: usize, parts: usize) {
     static FAILURES: AtomicU64 = AtomicU64::new(0);
     let (seeds, mut failed) = (seeds(), Vec::new());
     let count = seeds.end - seeds.start;
-    for seed in seeds.skip(part).step_by(parts) {
-        if FAILURES.load(Ordering::Relaxed) > count / 100 {
+    let tolerated = env::var("KEEP_GOING").map_or(0, |it| it.parse().unwrap());
+    for seed in seeds.filter(|it| (it / trials::ROUND) as usize % parts == part) {
+        if FAILURES.load(Ordering::Relaxed) > tolerated {
             break;
         }
-        let (timeline, violations) = catch_unwind(|| simulate(seed, scenario::run))
-            .unwrap_or_else(|_| (String::new(), vec!["panicked".to_owned()]));
+        let (timeline, violations) = catch_unwind(|| run(seed)).unwrap_or_else(|panic| {
+            (
+                String::new(),
+                vec![
+                    panic
+                        .downcast()
+                        .map_or_else(|_| "panicked".to_owned(), |it| *it),
+                ],
+            )
+        });
         let earlier = FAILURES.fetch_add(violations.len() as u64, Ordering::Relaxed);
         if count == 1 || earlier == 0 && !violations.is_empty() {
             println!("{timeline}");
@@ -83,8 +100,20 @@ fn check_seeds(part: usize, parts: usize) {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
+/// Returns the timeline and the violations of a seed.
+fn run(seed: u64) -> (String, Vec<String>) {
+    simulate(seed, async |sim| {
+        let ledger = match trials::run(seed, &sim).await {
+            Some(ledger) => ledger,
+            None => Box::pin(scenario::run(sim)).await,
+        };
+        let violations = ledger.facts().violations.clone();
+        Ok((ledger.timeline(), violations))
+    })
+}
+
 fn seeds() -> Range<u64> {
-    let text = env::var("SEEDS").unwrap_or_else(|_| "0..800".to_owned());
+    let text = env::var("SEEDS").unwrap_or_else(|_| "0..2700".to_owned());
     let number = |it: &str| {
         it.parse()
             .expect("SEEDS is a number, or a range such as 0..100")

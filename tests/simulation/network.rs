@@ -16,7 +16,7 @@ use blixard_rpc::{
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use crate::ledger::SECOND;
+use crate::settings::SECOND;
 
 #[iroh_service]
 pub trait Echo {

@@ -4,21 +4,25 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use blixard_rpc::middleware::{CallPolicy, MethodPolicy};
 use blixard_rpc::{
-    Channel, Group, Layer as _, NetworkConfig, Router, SizeLimits, connect,
-    link::LivenessConfig,
-    middleware::{Allow, Authorize, Measure, Retry},
+    Channel, Group, Layer as _, Router, SizeLimits,
+    call::Request,
+    connect,
+    middleware::{Allow, Authorize, Measure, Next, Retry, Trace, from_fn},
     observe::Metrics,
     peers::{ConnectedPeers, PeerEvent, Session},
-    runner::Migration,
+    runner::{Carry, Migration, MigrationStrategy},
     serve,
     setup::{Connecting, Serving},
-    transport::iroh::{AcceptConfig, IrohServer},
 };
+
+use tokio::time::{sleep, timeout};
 
 use crate::{
     guard::{DoorServer, Guard, log_in},
-    ledger::{Ledger, Node, SECOND},
-    service::{HealthServer, WorkServer, Worker},
+    ledger::{Ledger, Node},
+    script::ScriptedServer,
+    service::{HealthServer, WorkServer, Worker, pause},
+    settings::{MS, SECOND},
 };
 
 /// The ids of the one-way calls to a destination that no flush has covered.
@@ -52,7 +56,9 @@ impl Server {
                 }
             }
         });
-        let guard = Guard(ledger.clone());
+        let guard = Guard(ledger.clone(), node);
+        ledger.facts().moved.remove(&node);
+        let [iroh, grpc] = [(); 2].map(|()| Arc::clone(&ledger.settings));
         ledger
             .facts()
             .revoked
@@ -62,16 +68,17 @@ impl Server {
         let mut router = router(ledger, node, &metrics)
             .add(DoorServer::new(guard.clone()))
             .layer(Authorize::new(guard.clone()));
-        if ledger.is_inspected {
+        if ledger.settings.is_inspected {
             router = router.inspect(Allow::peers([ledger.host("operator").key().public()]));
         }
         let settings = serve(router.peers(&peers))
             .admit(|it| guard.admit(it))
-            .network(network(ledger))
+            .network(ledger.settings.network())
             .key(host.key())
             .bind("0.0.0.0:7")
-            .grpc("0.0.0.0:80")
-            .iroh_with(few_places)
+            .grpc_with("0.0.0.0:80", move |it| grpc.grpc(it))
+            .iroh_with(move |it| iroh.iroh(it))
+            .grace(ledger.settings.grace)
             .migration(Migration::default())
             .without_reflection();
         let serving = host.run(settings.spawn()).await.unwrap();
@@ -83,6 +90,23 @@ impl Server {
             posted: ledger.hosts.iter().map(|_| Posted::default()).collect(),
             listed,
         }
+    }
+
+    /// Moves the services between the transports. The login stays on both.
+    pub fn carry(&self, ledger: &Ledger, node: Node, carry: Carry) {
+        ledger.note(format!("moves server{node} to {carry:?}"));
+        self.serving
+            .as_ref()
+            .unwrap()
+            .apply(MigrationStrategy::new(carry).service("Door", Carry::default()))
+            .unwrap();
+        let facts = &mut *ledger.facts();
+        match carry {
+            Carry::Both(_) => facts.moved.remove(&node),
+            _ => facts
+                .moved
+                .insert(node, (facts.calls.len() as u64, carry == Carry::Grpc)),
+        };
     }
 }
 
@@ -225,7 +249,7 @@ pub fn layered(ledger: &Ledger, channel: Channel, metrics: &Metrics) -> Channel 
     }
 }
 
-async fn open<T: 'static>(
+pub async fn open<T: 'static>(
     mut settings: Connecting<T>,
     ledger: &Ledger,
     node: Node,
@@ -233,16 +257,26 @@ async fn open<T: 'static>(
     metrics: &Metrics,
 ) -> T {
     if style.offers() {
-        settings = settings.offer_with(few_places(router(ledger, node, metrics)));
+        settings = settings.offer_with(ledger.settings.iroh(router(ledger, node, metrics)));
     }
-    if ledger.has_logins {
+    if ledger.settings.has_logins {
         let ledger = ledger.clone();
-        settings = settings.on_connect(|to| log_in(ledger, to));
+        let token = from_fn(async |mut request: Request, next: Next| {
+            request.metadata.insert("token", "t")?;
+            next.run(request).await
+        });
+        settings = settings.layer(token).on_connect(|to| log_in(ledger, to));
     }
+    settings = ledger
+        .settings
+        .encoding
+        .into_iter()
+        .fold(settings, Connecting::compress)
+        .pool(ledger.settings.pool);
     let host = &ledger.hosts[node];
     host.run(
         settings
-            .network(network(ledger))
+            .network(ledger.settings.network())
             .key(host.key())
             .limits(sizes(ledger, node))
             .lazy(),
@@ -251,36 +285,93 @@ async fn open<T: 'static>(
     .unwrap()
 }
 
-fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
+pub fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
     let worker = Worker(ledger.clone(), node);
-    Router::new()
+    let (settings, dice) = (&ledger.settings, ledger.clone());
+    let mut router = Router::new()
         .add(HealthServer::new(worker.clone()))
-        .add(WorkServer::new(worker))
+        .add(ScriptedServer::new(worker.clone()))
+        .add(WorkServer::new(worker));
+    router = settings
+        .limit
+        .clone()
+        .into_iter()
+        .fold(router, Router::layer);
+    router = settings.deadline.into_iter().fold(router, Router::layer);
+    if settings.has_slow_layer {
+        router =
+            router
+                .layer(Trace::server())
+                .layer(from_fn(move |request: Request, next: Next| {
+                    let wait = pause(MS * dice.pick(&[0, 1, 3]));
+                    async {
+                        wait.await;
+                        next.run(request).await
+                    }
+                }));
+    }
+    settings
+        .encoding
+        .into_iter()
+        .fold(router, Router::compress)
         .layer(Measure::server(metrics))
         .limits(sizes(ledger, node))
 }
 
-fn network(ledger: &Ledger) -> NetworkConfig {
-    let quiet = ledger.is_quiet.then(|| LivenessConfig {
-        interval: 60 * SECOND,
-        ..LivenessConfig::default()
-    });
-    quiet
-        .into_iter()
-        .fold(NetworkConfig::new(), NetworkConfig::liveness)
-}
-
 fn sizes(ledger: &Ledger, node: Node) -> SizeLimits {
     SizeLimits::new().max_message_bytes(if node < ledger.servers {
-        ledger.max_bytes
+        ledger.settings.max_bytes
     } else {
-        1 << 20
+        2 << 20
     })
 }
 
-/// With a low limit, a few calls fill a connection.
-fn few_places(router: Router) -> IrohServer {
-    let mut config = AcceptConfig::default();
-    config.connection.max_calls = 16;
-    IrohServer::with_config(router, config)
+/// Drops the clients, whose connections must end within `patience`. Then stops the servers, and checks that nothing is left.
+pub async fn finish(
+    ledger: &Ledger,
+    clients: Vec<Client>,
+    servers: Vec<Server>,
+    patience: std::time::Duration,
+) {
+    let mut metrics = Vec::from_iter(clients.into_iter().map(|it| it.metrics));
+    let end = ledger.elapsed() + patience;
+    while ledger.elapsed() < end
+        && (ledger.hosts.iter().any(|it| it.connections() > 0)
+            || ledger.hosts[ledger.servers..]
+                .iter()
+                .any(|it| !it.tasks().is_empty()))
+    {
+        sleep(SECOND).await;
+    }
+    sleep(SECOND).await;
+    for mut server in servers {
+        let left = (server.peers.len(), server.listed.lock().unwrap().len());
+        ledger.check(left == (0, 0), || {
+            format!("7: {left:?} sessions are left in the list and the events")
+        });
+        let stopped = timeout(SECOND, server.serving.take().unwrap().shutdown()).await;
+        ledger.check(stopped.is_ok(), || {
+            "8: an idle server does not stop".to_owned()
+        });
+        metrics.push(server.metrics);
+    }
+    sleep(200 * SECOND).await;
+    ledger.check_calls();
+    ledger.check(
+        ledger
+            .settings
+            .limit
+            .iter()
+            .all(|it| it.running() + it.waiting() == 0),
+        || "8: a place of a limit has leaked".to_owned(),
+    );
+    ledger.check(metrics.iter().all(|it| it.calls_in_flight() == 0), || {
+        "8: calls are still in flight".to_owned()
+    });
+    for host in ledger.hosts.iter() {
+        let (tasks, connections) = (host.tasks(), host.connections());
+        ledger.check(tasks.is_empty() && connections == 0, || {
+            format!("8: {host} keeps {connections} connections and the tasks {tasks:?}")
+        });
+    }
 }

@@ -18,7 +18,7 @@ use blixard_rpc::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::ledger::SECOND;
+use crate::settings::SECOND;
 
 #[iroh_service(package = "p")]
 pub trait Store {

@@ -18,7 +18,7 @@ use blixard_rpc::{
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use crate::ledger::SECOND;
+use crate::settings::SECOND;
 
 #[iroh_service]
 pub trait Store {

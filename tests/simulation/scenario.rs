@@ -3,25 +3,33 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    ConnectClient as _, Peer, Result,
+    Code, ConnectClient as _, Peer,
     inspect::{Inspect as _, InspectClient, Query},
-    runner::{Carry, MigrationStrategy, Prefer},
+    runner::{Carry, Prefer},
     testing::Simulation,
 };
-use tokio::{
-    task::JoinHandle,
-    time::{sleep, timeout},
-};
+use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
-    calls::{All, Caller},
-    ledger::{Kind, Ledger, Node, SECOND},
-    nodes::{Client, Server, Style, layered, members},
+    caller::Caller,
+    calls::All,
+    causes::Kind,
+    ledger::{Hook, Ledger, Node},
+    nodes::{Client, Server, Style, finish, layered, members},
+    plan::Step,
+    settings::{SECOND, Settings},
 };
 
-/// Returns the timeline and the violations.
-pub async fn run(sim: Simulation) -> Result<(String, Vec<String>)> {
-    let ledger = Ledger::new(sim);
+pub async fn run(sim: Simulation) -> Ledger {
+    let [servers, clients] = [0; 2].map(|_| sim.random(1..4) as usize);
+    let settings = Settings {
+        servers,
+        clients,
+        max_calls: 16,
+        is_quiet: sim.random(0..8) == 0,
+        ..Settings::draw(&sim)
+    };
+    let ledger = Ledger::new(sim, settings);
     let mut it = Scenario {
         ledger: ledger.clone(),
         servers: Vec::new(),
@@ -47,12 +55,18 @@ pub async fn run(sim: Simulation) -> Result<(String, Vec<String>)> {
         }
         it.repair();
         it.work().await;
-        sleep(ledger.recovery() + 6 * SECOND).await;
+        let ends = ledger
+            .facts()
+            .troubles
+            .iter()
+            .filter(|it| it.ended.is_some())
+            .map(|it| it.lasts_until(&ledger.settings))
+            .max();
+        sleep(ends.unwrap_or_default().saturating_sub(ledger.elapsed()) + 4 * SECOND).await;
     }
     it.work().await;
     it.end().await;
-    let violations = ledger.facts().violations.clone();
-    Ok((ledger.timeline(), violations))
+    ledger
 }
 
 struct Scenario {
@@ -151,9 +165,13 @@ impl Scenario {
         let pair @ [node, _] = ledger.pick(&[[client, server], [server, client]]);
         let [one, other] = pair.map(|it| &ledger.hosts[it]);
         let is_awake = !pair.iter().any(|it| self.frozen.contains(it));
-        match ledger.below(17) {
+        match ledger.below(18) {
             kind @ 0..=4 => {
-                self.lasting(pair, Kind::Outage);
+                match kind {
+                    0 | 1 => self.lasting(pair, Kind::Silence),
+                    2 | 3 => self.lasting(pair, Kind::SlowLink),
+                    _ => ledger.trouble(pair, Kind::Reset)(),
+                }
                 match kind {
                     0 => ledger.partition(one, other),
                     1 => ledger.block(one, other),
@@ -167,7 +185,7 @@ impl Scenario {
                 }
             }
             5 | 6 => {
-                self.lasting([node; 2], Kind::Outage);
+                self.lasting([node; 2], Kind::Silence);
                 self.frozen.push(node);
                 one.freeze();
             }
@@ -200,12 +218,23 @@ impl Scenario {
             12 if is_awake => self.migrate(server),
             13 if is_awake => self.close(at),
             14 if is_awake => {
-                ledger.trouble(pair, Kind::Outage)();
+                ledger.trouble(pair, Kind::Reset)();
                 self.servers[server]
                     .peers
                     .close(ledger.hosts[client].key().public(), "kicked");
             }
             15 if is_awake => self.revoke(client, server),
+            16 => {
+                let hook = (server, ledger.pick(&[Hook::Admit, Hook::Login]));
+                ledger.note(format!("locks {hook:?}"));
+                ledger
+                    .facts()
+                    .hooks
+                    .insert(hook, Step::Fail(Code::Unavailable));
+                self.lasting([server; 2], Kind::Locked);
+                ledger.trouble(pair, Kind::Reset)();
+                ledger.reset(one, other);
+            }
             _ if is_awake => self.regroup(at),
             _ => {}
         }
@@ -219,7 +248,7 @@ impl Scenario {
     /// Kills a node, which returns with the same key.
     async fn crash(&mut self, node: Node) {
         let ledger = &self.ledger.clone();
-        let ended = ledger.trouble([node; 2], Kind::Outage);
+        let ended = ledger.trouble([node; 2], Kind::Crash);
         if node >= ledger.servers && ledger.below(2) == 0 {
             ledger.hosts[node].firewall();
         }
@@ -240,19 +269,13 @@ impl Scenario {
     /// Moves the services to one transport. Only dual channels can follow.
     fn migrate(&mut self, server: Node) {
         let carry = self.ledger.pick(&[Carry::Iroh, Carry::Grpc]);
-        self.ledger
-            .note(format!("moves server{server} to {carry:?}"));
+
         for at in 0..self.clients.len() {
             if !self.clients[at].style.is_dual() {
-                self.lasting([server, self.ledger.servers + at], Kind::Outage);
+                self.lasting([server, self.ledger.servers + at], Kind::Moved);
             }
         }
-        self.servers[server]
-            .serving
-            .as_ref()
-            .unwrap()
-            .apply(MigrationStrategy::new(carry).service("Door", Carry::default()))
-            .unwrap();
+        self.servers[server].carry(&self.ledger, server, carry);
     }
 
     fn revoke(&mut self, client: Node, server: Node) {
@@ -268,7 +291,7 @@ impl Scenario {
             .facts()
             .revoked
             .insert((client, server), Some(ledger.elapsed()));
-        self.lasting([client, server], Kind::Outage);
+        self.lasting([client, server], Kind::Revoked);
         self.repairs.push(Box::new(move || {
             ledger.check(
                 peers.sessions().iter().all(|it| *it.peer() != names[0]),
@@ -292,9 +315,10 @@ impl Scenario {
             .unwrap();
         let calls = operator.run(client.calls(Query::default())).await.unwrap();
         let own = server.peers.sessions().len() as u64;
-        ledger.check(listed.total == own && calls.total == 0, || {
-            format!("9: inspection of {own} idle connections shows {listed:?} and {calls:?}")
-        });
+        ledger.check(
+            listed.total == own && calls.calls.iter().all(|it| it.method.ends_with("News")),
+            || format!("9: inspection of {own} idle connections shows {listed:?} and {calls:?}"),
+        );
     }
 
     fn close(&mut self, at: usize) {
@@ -305,7 +329,7 @@ impl Scenario {
         let (ledger, node) = (self.ledger.clone(), caller.from);
         let close = self.clients[at].close.get_or_insert_default().clone();
         // This fault has no end.
-        drop(ledger.trouble([node; 2], Kind::Outage));
+        drop(ledger.trouble([node; 2], Kind::Closed));
         self.ledger.hosts[node].spawn(async move {
             close.get_or_init(|| ());
             caller.flush(true).await;
@@ -327,7 +351,7 @@ impl Scenario {
         let (servers, targets) = members(ledger, client.style, &self.servers);
         let node = ledger.servers + at;
         ledger.note(format!("sets the members of client{node} to {servers:?}"));
-        ledger.trouble([node; 2], Kind::Outage)();
+        ledger.trouble([node; 2], Kind::Closed)();
         group.set(targets).unwrap();
         // These may move to servers whose faults their checks do not know.
         self.subscriptions
@@ -356,10 +380,9 @@ impl Scenario {
         self.frozen
             .drain(..)
             .for_each(|it| self.ledger.hosts[it].thaw());
-        for serving in self.servers.iter().flat_map(|it| &it.serving) {
-            serving
-                .apply(MigrationStrategy::new(Carry::Both(Prefer::Iroh)))
-                .unwrap();
+        self.ledger.facts().hooks.clear();
+        for (node, server) in self.servers.iter().enumerate() {
+            server.carry(&self.ledger, node, Carry::Both(Prefer::Iroh));
         }
         self.repairs.drain(..).for_each(|it| it());
     }
@@ -369,7 +392,7 @@ impl Scenario {
         let ledger = self.ledger.clone();
         sleep(2 * SECOND).await;
         self.subscriptions.iter().for_each(|it| it.1.abort());
-        if ledger.is_inspected {
+        if ledger.settings.is_inspected {
             // The calls of a crashed client last until the limit of silence.
             sleep(60 * SECOND).await;
             self.inspect(&self.servers[ledger.below(ledger.servers)])
@@ -381,36 +404,14 @@ impl Scenario {
                 self.close(at);
             }
         }
-        let mut metrics = Vec::from_iter(self.clients.drain(..).map(|it| it.metrics));
-        sleep(100 * SECOND).await;
-        for mut server in self.servers {
-            let left = (server.peers.len(), server.listed.lock().unwrap().len());
-            ledger.check(left == (0, 0), || {
-                format!("7: {left:?} sessions are left in the list and the events")
-            });
-            let stopped = timeout(SECOND, server.serving.take().unwrap().shutdown()).await;
-            ledger.check(stopped.is_ok(), || {
-                "8: an idle server does not stop".to_owned()
-            });
-            metrics.push(server.metrics);
-        }
-        sleep(5 * SECOND).await;
-        ledger.check(metrics.iter().all(|it| it.calls_in_flight() == 0), || {
-            "8: calls are still in flight".to_owned()
-        });
-        for host in ledger.hosts.iter() {
-            let (tasks, connections) = (host.tasks(), host.connections());
-            ledger.check(tasks.is_empty() && connections == 0, || {
-                format!("8: {host} keeps {connections} connections and the tasks {tasks:?}")
-            });
-        }
+        finish(&ledger, self.clients, self.servers, 100 * SECOND).await;
     }
 
     /// Replaces the connections of a client twice in quick succession, and counts them in its states.
     async fn check_states(&self, at: usize) {
         let (ledger, client) = (&self.ledger, &self.clients[at]);
         let host = &ledger.hosts[ledger.servers + at];
-        let event = if ledger.has_logins {
+        let event = if ledger.settings.has_logins {
             "has logged in"
         } else {
             "opens"
@@ -426,7 +427,7 @@ impl Scenario {
             )
         };
         let before = counts();
-        ledger.trouble([ledger.servers + at; 2], Kind::Outage)();
+        ledger.trouble([ledger.servers + at; 2], Kind::Reset)();
         for _ in 0..2 {
             ledger.reset(host, &ledger.hosts[client.servers[0]]);
             host.spawn(self.forward(at).post());

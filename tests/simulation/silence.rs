@@ -5,7 +5,7 @@ use std::time::Duration;
 use blixard_rpc::{Code, Result, connect, iroh_service, serve, testing::simulate};
 use tokio::time::sleep;
 
-use crate::ledger::SECOND;
+use crate::settings::SECOND;
 
 #[iroh_service]
 pub trait Sleeper {

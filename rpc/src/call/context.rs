@@ -309,6 +309,10 @@ impl Context {
         lock(&self.0.trailers).append_bin(key, value)
     }
 
+    pub(crate) fn extensions(&self) -> &Extensions {
+        &self.0.extensions
+    }
+
     pub(crate) fn take_headers(&self) -> Metadata {
         std::mem::take(&mut lock(&self.0.headers))
     }

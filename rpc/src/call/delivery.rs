@@ -14,14 +14,16 @@ use std::{
         Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use tokio::sync::Notify;
 
-use super::{Body, Executions, Expiry, Peer, Request, Response, Side};
+use super::{
+    Body, Executions, Expiry, Peer, Request, Response, Side,
+    order::{Position, STALLED_AFTER, Turn},
+};
 use crate::{
     connection::{Deliveries, Destination},
     observe,
@@ -57,6 +59,10 @@ pub(crate) struct Delivery {
     runtime: Mutex<Option<Handle>>,
     on_queued: Notify,
     failure: OnceLock<Status>,
+    /// Set while the call is carried.
+    position: Mutex<Option<Arc<Position>>>,
+    /// Whether the call is ordered only among the calls to the member that gets it.
+    is_balanced: AtomicBool,
 }
 
 impl Delivery {
@@ -85,8 +91,14 @@ impl Delivery {
         let mut backlog = Backlog::of(&this, &request)?;
         // A layer above may give up this attempt, and make another one.
         let mut claim = Claim::new(&this);
+        // Without a runtime, the caller waits for each call.
+        let first = lock(&this.entries)
+            .first()
+            .map(|it| it.0.clone())
+            .filter(|_| Handle::try_current().is_ok());
+        *lock(&this.position) = first.and_then(|it| Position::at(&it, &request, None));
         // For the layers above, all attempts below are one.
-        let refused = mem::replace(&mut request.executions, Executions::UNWATCHED).send();
+        let refused = mem::replace(&mut request.attempt.executions, Executions::UNWATCHED).send();
         let (method, deadline) = (request.method.clone(), request.deadline);
         let mut call = Box::pin(async move {
             let mut body = call(request).await?.body;
@@ -111,14 +123,14 @@ impl Delivery {
             let result = async {
                 let mut expiry = Expiry::new(method.clone(), Side::Client, deadline, None)?;
                 // The place in the backlog is free as soon as a transport takes the call.
-if let Some(backlog) = backlog.filter(|it| it.is_entered) {
+                if let Some(backlog) = backlog.filter(|it| it.is_entered) {
                     tokio::select! {
                         biased;
                         () = this.on_queued.notified() => backlog.destination.account().is_stalled = false,
                         result = expiry.run(call.as_mut()) => return result,
                     }
-}
-expiry.run(pin!(call)).await
+                }
+                expiry.run(pin!(call)).await
             };
             if let Err(status) = result.await {
                 if status.was_accepted() {
@@ -159,9 +171,44 @@ expiry.run(pin!(call)).await
         }
     }
 
-    /// Enters a balanced one-way call at the member that carries it.
+    /// Takes a call out of the queue of its group. Otherwise, each call would wait for the calls to other members.
+    pub(crate) fn balance(request: &Request) {
+        if let Some(this) = Self::of(request) {
+            this.is_balanced.store(true, Ordering::Relaxed);
+            *lock(&this.position) = None;
+        }
+    }
+
+    /// Enters a one-way call at the member that carries it.
     pub(crate) fn passes(request: &Request, member: &Destination) {
-        Self::of(request).inspect(|it| member.begin(&mut lock(&it.entries)));
+        let Some(this) = Self::of(request) else {
+            return;
+        };
+        member.begin(&mut lock(&this.entries));
+        if this.is_balanced.load(Ordering::Relaxed) {
+            let mut position = lock(&this.position);
+            *position = Position::at(member, request, position.take());
+        }
+    }
+
+    /// Begins an attempt on a connection. Returns `None` if the call has no order to keep, or has its turn already.
+    #[inline]
+    pub(crate) fn turn(request: &Request, connection: &Destination) -> Option<Turn> {
+        Self::position(request)?.turn(connection)
+    }
+
+    /// Returns the function with which a transport reports that no later request on its connection can overtake this one.
+    pub(crate) fn on_sent(request: &Request) -> impl FnOnce() + use<> {
+        let position = Self::position(request);
+        move || position.iter().for_each(|it| it.sent())
+    }
+
+    #[inline]
+    fn position(request: &Request) -> Option<Arc<Position>> {
+        if !request.is_oneway() {
+            return None;
+        }
+        lock(&Self::of(request)?.position).clone()
     }
 
     pub(crate) fn fail(&self, status: Status) {
@@ -206,6 +253,10 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         self.delivery.is_claimed.store(false, Ordering::Relaxed);
+        let position = lock(&self.delivery.position).take();
+        if position.is_some_and(|it| it.is_in_doubt.load(Ordering::Relaxed)) {
+            self.delivery.fail(Status::aborted("it was handled, but possibly out of order, because a call had to be sent again or on another connection"));
+        }
         if self.is_detached {
             let ended = Status::unavailable("the task that carried the call was ended");
             self.delivery.fail(ended);
@@ -235,7 +286,8 @@ impl Backlog {
         let account = destination.account();
         if account.is_stalled && account.backlog_bytes >= MAX_BACKLOG_BYTES {
             return Err(Status::resource_exhausted(format!(
-"the peer takes no calls, and {MAX_BACKLOG_BYTES} bytes of one-way calls wait for it (`MAX_BACKLOG_BYTES`): wait for them with `flush`")).with_not_accepted());
+                "the peer takes no calls, and {MAX_BACKLOG_BYTES} bytes of one-way calls wait for it \
+                 (`MAX_BACKLOG_BYTES`): wait for them with `flush`")).with_not_accepted());
         }
         let bytes = request.body.as_one().map_or(0, Bytes::len) + TASK_BYTES;
         Ok(Some(Self {
@@ -267,9 +319,6 @@ impl Drop for Backlog {
         }
     }
 }
-
-/// Time without a place for a one-way call after which its peer counts as stalled.
-pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// Maximum size of the backlog of one destination.
 const MAX_BACKLOG_BYTES: usize = 4 << 20;

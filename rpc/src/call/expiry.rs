@@ -86,7 +86,7 @@ impl Expiry {
     /// Returns `DEADLINE_EXCEEDED` if the deadline has already passed.
     #[cfg(feature = "grpc-connect")]
     pub(crate) fn of_handler(request: &super::Request) -> Result<Self> {
-        let side = Side::of_handler(request.has_own_deadline);
+        let side = Side::of_handler(request.attempt.has_own_deadline);
         Self::new(request.method.clone(), side, request.deadline, None)
     }
 

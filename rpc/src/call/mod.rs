@@ -1,5 +1,6 @@
 //! The [`Request`] and the [`Response`] that pass through a [`Dispatch`](crate::Dispatch), and their parts.
 
+mod attempt;
 mod certificate;
 mod context;
 mod delivery;
@@ -13,8 +14,10 @@ mod hook;
 mod http_caller;
 mod kept;
 mod key_id;
+mod line;
 mod loan;
 mod observer;
+mod order;
 mod panic;
 mod payload;
 mod peer;
@@ -30,9 +33,10 @@ mod wait;
 
 pub use crate::codec::Codec;
 pub(crate) use crate::connection::Deliveries;
+pub(crate) use attempt::{Attempt, Origin, Tried};
 pub use certificate::Certificate;
 pub use context::Context;
-pub(crate) use delivery::{Delivery, STALLED_AFTER};
+pub(crate) use delivery::Delivery;
 pub use error::CallError;
 #[doc(hidden)]
 pub use error::{ErrorOfCall, Fallible};
@@ -46,8 +50,10 @@ pub(crate) use kept::Kept;
 pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
+pub(crate) use line::{InLine, Line, Ticket};
 pub(crate) use loan::{Lender, Loan, lend};
 pub(crate) use observer::{Observer, counted, observe};
+pub(crate) use order::{STALLED_AFTER, Turn};
 pub(crate) use panic::catch;
 pub use payload::Encoding;
 #[cfg(feature = "grpc")]
@@ -63,7 +69,7 @@ pub(crate) use request::KeepsSending;
 pub use request::{Method, Request};
 pub(crate) use resend::{Policy, send};
 pub use response::Response;
-pub(crate) use retry::{Pushback, Throttle, Tried};
+pub(crate) use retry::{Pushback, Throttle};
 pub(crate) use shutdown::{GRACE, Shutdown, Subscribed};
 pub use standing::Standing;
 pub use tokio::sync::mpsc::error::TrySendError;

@@ -2,7 +2,7 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use super::{Body, Compression, Executions, Extensions, Peer, Unsent, Wait};
+use super::{Attempt, Body, Compression, Extensions, Origin, Peer};
 use crate::size_limits::SizeLimits;
 use crate::{
     agreement::{Claim, Claimed, Declared},
@@ -75,17 +75,7 @@ pub struct Request {
     pub peer: Peer,
     /// Request messages.
     pub body: Body,
-    /// Lets a dual channel take the call back while it waits.
-    pub(crate) unsent: Unsent,
-    /// Whether a layer above retries the call. A pool then does not.
-    pub(crate) is_retried: bool,
-    /// Whether a layer above counts the call as outgoing.
-    pub(crate) is_measured: bool,
-    /// Whether `deadline` comes from the method because the caller sent none.
-    pub(crate) has_own_deadline: bool,
-    /// Whether a handler makes this call.
-    pub(crate) is_nested: bool,
-    pub(crate) wait: Wait,
+    pub(crate) attempt: Attempt,
     /// The types in which the caller has encoded the call.
     pub(crate) claimed: Claimed,
     /// Limits of the side that holds the request.
@@ -94,7 +84,6 @@ pub struct Request {
     pub(crate) compression: Option<Arc<Compression>>,
     /// Values that middleware passes to the handler.
     pub(crate) extensions: Extensions,
-    pub(crate) executions: Executions,
 }
 
 impl Request {
@@ -127,17 +116,11 @@ impl Request {
             priority,
             peer: Peer::Memory,
             body,
-            unsent: Unsent::KEPT,
-            is_retried: false,
-            is_measured: false,
-            has_own_deadline: false,
-            is_nested: false,
-            wait: Wait::No,
+            attempt: Attempt::FIRST,
             claimed: Claimed::Nothing,
             sizes: SizeLimits::new(),
             compression: None,
             extensions: Extensions::new(),
-            executions: Executions::UNWATCHED,
         }
     }
 
@@ -152,17 +135,11 @@ impl Request {
             priority: self.priority,
             peer: self.peer.clone(),
             body,
-            unsent: self.unsent.clone(),
-            is_retried: self.is_retried,
-            is_measured: self.is_measured,
-            has_own_deadline: self.has_own_deadline,
-            is_nested: self.is_nested,
-            wait: self.wait,
+            attempt: self.attempt.clone(),
             claimed: self.claimed,
             sizes: self.sizes,
             compression: self.compression.clone(),
             extensions: self.extensions.clone(),
-            executions: self.executions.clone(),
         }
     }
 
@@ -179,7 +156,7 @@ impl Request {
             && let Some(after) = method.deadline
         {
             self.deadline = Instant::now().checked_add(after);
-            self.has_own_deadline = self.deadline.is_some();
+            self.attempt.has_own_deadline = self.deadline.is_some();
         }
     }
 
@@ -237,6 +214,14 @@ impl Request {
     #[must_use]
     pub fn extension<T: Any>(&self) -> Option<&T> {
         self.extensions.get()
+    }
+
+    /// Returns whether a client makes this call to prepare a connection: in `on_connect`, or as the health check of a group.
+    ///
+    /// Other calls wait for such a call, so a layer of the client must not queue it behind them. Always `false` on a server.
+    #[must_use]
+    pub fn is_hook(&self) -> bool {
+        self.attempt.origin == Origin::Hook
     }
 
     /// Returns whether the method has no response.

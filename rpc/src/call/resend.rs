@@ -19,7 +19,7 @@ use std::{
 use super::{
     Request, Response, Wait,
     kept::Kept,
-    retry::{Pushback, Tried, is_in_time},
+    retry::{Pushback, is_in_time},
 };
 use crate::{
     platform::{sleep, sleep_until},
@@ -35,7 +35,9 @@ pub(crate) trait Policy: Send {
     fn failed(&mut self, status: &Status) -> impl Future<Output = Option<Duration>> + Send;
 
     /// Whether the client has declared that the method may run several times.
-    const IS_REPEATABLE: bool = false;
+    fn is_repeatable(&self) -> bool {
+        false
+    }
 
     /// Returns the status of the whole call, from that of the last attempt.
     fn give_up(&mut self, status: Status) -> Status {
@@ -81,11 +83,14 @@ async fn wait_to_resend<P: Policy>(
     was_accepted: bool,
 ) -> Result<()> {
     let head = &kept.request;
-    let (method, deadline, unsent) = (head.method.clone(), head.deadline, head.unsent.clone());
-    let is_idempotent = P::IS_REPEATABLE
-        || method.descriptor().is_some_and(|it| it.idempotent)
-            && head.extension::<Tried>().is_none();
-    let waits = head.wait == Wait::Above;
+    let (method, deadline, unsent) = (
+        head.method.clone(),
+        head.deadline,
+        head.attempt.unsent.clone(),
+    );
+    let is_idempotent = policy.is_repeatable()
+        || method.descriptor().is_some_and(|it| it.idempotent) && head.attempt.tried.is_none();
+    let waits = head.attempt.wait == Wait::Above;
     'resend: {
         let delay = match (policy.failed(&status).await, Pushback::of(&status)) {
             (None, _) | (_, Some(Pushback::Never)) => break 'resend,

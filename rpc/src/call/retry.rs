@@ -37,10 +37,6 @@ impl Pushback {
     }
 }
 
-/// Extension with the members that the attempts of a call have used. A pool prefers the others.
-#[derive(Default)]
-pub(crate) struct Tried(pub(crate) std::sync::Mutex<Vec<usize>>);
-
 /// Limits the retries to one server.
 ///
 /// A failure takes a token, and a success returns a part of one. Calls are retried while more

@@ -167,7 +167,12 @@ impl CallOptions {
             is_unclaimed: other.is_unclaimed || self.is_unclaimed,
             wait: other.wait.max(self.wait),
             capture: other.capture.or(self.capture),
-            parent: other.parent.or(self.parent),
+            // A background context in an argument must not hide the call that `with(cx)` has named.
+            parent: if other.is_nested {
+                other.parent
+            } else {
+                self.parent.or(other.parent)
+            },
             latest: earliest(self.latest, other.latest),
             invalid: self.invalid.or(other.invalid),
         }

@@ -15,8 +15,8 @@ use super::{
 use crate::{
     agreement::{Claimed, Declared},
     call::{
-        Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Request,
-        Response, Side, Streaming,
+        Attempt, Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Origin,
+        Request, Response, Side, Streaming,
     },
     code::Code,
     dispatch::Dispatch,
@@ -505,8 +505,15 @@ impl Outgoing<'_> {
             sizes: self.sizes,
             priority: options.priority_of(method),
             compression: options.compression(),
-            is_nested: options.is_nested,
-            wait: options.wait,
+            attempt: Attempt {
+                origin: if options.is_nested {
+                    Origin::Handler
+                } else {
+                    Origin::Program
+                },
+                wait: options.wait,
+                ..Attempt::FIRST
+            },
             claimed: self.claimed,
             ..Request::new(method, codec, body)
         }

@@ -10,8 +10,9 @@ use std::{
 use futures_util::{future::select_all, stream};
 use tokio::sync::Notify;
 
-use super::{events::Events, state::ChannelState};
+use super::{events::Events, queue::Queue, state::ChannelState};
 use crate::{
+    method::Priority,
     platform::{lock, timeout, until},
     status::Status,
 };
@@ -52,6 +53,23 @@ pub(crate) struct Account {
     pub(crate) backlog_bytes: usize,
     /// Whether the transport has taken none of those calls since the last one began to wait.
     pub(crate) is_stalled: bool,
+    /// The queue of each service and priority.
+    queues: Vec<((&'static str, Priority), SharedQueue)>,
+    /// Whether this is a connection whose server has announced its end, and whether it takes no new calls for any reason.
+    pub(crate) has_drained: bool,
+    pub(crate) refuses_calls: bool,
+}
+
+pub(crate) type SharedQueue = Arc<Mutex<Queue<Route>>>;
+
+/// The destination of a connection, as the identity of that connection.
+#[derive(Clone)]
+pub(crate) struct Route(pub(crate) Destination);
+
+impl PartialEq for Route {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0.0, &other.0.0)
+    }
 }
 
 impl Destination {
@@ -190,6 +208,16 @@ impl Destination {
 
     pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
         lock(&self.0.account)
+    }
+
+    /// Returns the queue that orders one-way calls. Services have separate queues, because they can use different transports.
+    pub(crate) fn queue(&self, service: &'static str, priority: Priority) -> SharedQueue {
+        let (queues, key) = (&mut self.account().queues, (service, priority));
+        let at = queues.iter().position(|it| it.0 == key).unwrap_or_else(|| {
+            queues.push((key, Arc::default()));
+            queues.len() - 1
+        });
+        Arc::clone(&queues[at].1)
     }
 
     /// Enters a one-way call here and in all larger destinations, unless `entries` has them.

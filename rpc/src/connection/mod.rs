@@ -6,11 +6,14 @@ mod events;
 mod flush;
 mod lifecycle;
 mod phase;
+mod queue;
 mod state;
 
 pub use destination::Destination;
+pub(crate) use destination::{Route, SharedQueue};
 pub use events::Events;
 pub(crate) use flush::Deliveries;
 pub(crate) use lifecycle::Lifecycle;
 pub(crate) use phase::Phase;
+pub(crate) use queue::Obstacle;
 pub use state::{ChannelState, NetworkPath};

@@ -1,6 +1,11 @@
 //! [`Mdns`]: sends and caches announcements, in the format of iroh's lookup for multicast DNS.
 
-use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use data_encoding::BASE32_NOPAD;
 use iroh::{
@@ -11,7 +16,8 @@ use swarm_discovery::{Discoverer, DropGuard, IpClass, Peer};
 use tokio::{
     runtime::Handle,
     sync::{Notify, watch},
-    time::sleep,
+    task::spawn_blocking,
+    time::{MissedTickBehavior, interval, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -48,8 +54,14 @@ impl Mdns {
         let (mut library, mut full) = listen(key, &servers)?;
         let task = tokio::spawn(async move {
             let warnings = LogLimiter::<60, 1>::new();
+            let (mut joined, mut scans) = (BTreeSet::new(), interval(SCAN_INTERVAL));
+            scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
+                    _ = scans.tick() => {
+                        join_interfaces(&library, &mut joined).await;
+                        continue;
+                    }
                     Ok(()) = own.changed() => {}
                     () = full.notified() => {
                         if warnings.permit().is_some() {
@@ -59,6 +71,8 @@ impl Mdns {
                         // The library has a table without a limit, which only its end frees.
                         drop(library);
                         (library, full) = restart(key, &servers).await;
+                        joined.clear();
+                        scans.reset_immediately();
                     }
                 }
                 announce(&library, &own.borrow_and_update());
@@ -133,12 +147,30 @@ fn listen(key: EndpointId, cache: &watch::Sender<Cache>) -> Result<(DropGuard, A
         .with_callback(heard);
     let library = library.spawn(&Handle::current()).map_err(|error| {
         Status::unavailable(format!(
-            "cannot use multicast DNS, which needs a network with a default route and UDP port \
+            "cannot use multicast DNS, which needs a network and UDP port \
              5353: {error}"
         ))
         .with_source(error)
     })?;
     Ok((library, full))
+}
+
+/// Tells the library about all interfaces with multicast. It would use only that of the default route, which a VPN takes over.
+async fn join_interfaces(library: &DropGuard, joined: &mut BTreeSet<Ipv4Addr>) {
+    let interfaces = spawn_blocking(netdev::get_interfaces)
+        .await
+        .unwrap_or_default();
+    let usable = interfaces
+        .iter()
+        .filter(|it| it.is_up() && it.is_multicast());
+    let current = BTreeSet::from_iter(usable.filter_map(|it| Some(it.ipv4.first()?.addr())));
+    joined
+        .difference(&current)
+        .for_each(|it| library.remove_interface_v4(*it));
+    current
+        .difference(joined)
+        .for_each(|it| library.add_interface_v4(*it));
+    *joined = current;
 }
 
 fn announce(library: &DropGuard, own: &EndpointData) {
@@ -155,3 +187,5 @@ fn announce(library: &DropGuard, own: &EndpointData) {
 }
 
 const USER_DATA: &str = "user-data";
+/// Time after which a new interface is used.
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);

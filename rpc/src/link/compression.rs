@@ -74,7 +74,7 @@ pub(super) async fn call(
         )
     {
         let this = Arc::clone(&messages);
-        request.body = map(request.body, move |it| {
+        request.body = map(request.body, None, move |it| {
             this.pack(&this.compression.requests, encoding, &it)
         })
         .map_err(Status::with_not_accepted)?;
@@ -82,7 +82,7 @@ pub(super) async fn call(
     let mut response = server.dispatch(request).await?;
     if let Some(encoding) = take_encoding(&mut response.metadata)? {
         messages.compression.responses.set_encoding(Some(encoding));
-        response.body = map(response.body, move |it| {
+        response.body = map(response.body, Some(Arc::clone(&messages)), move |it| {
             messages.unpack(&messages.compression.responses, encoding, &it)
         })?;
     }
@@ -117,11 +117,17 @@ impl<D: Dispatch> Dispatch for Served<D> {
             .map_or_else(|| sizes.message_bytes(), |it| it.limit_within(sizes));
         let messages = Messages::new(&request, compression, limit_bytes, &self.1);
         if let Some(encoding) = encoding {
+            let is_stream = request
+                .method
+                .descriptor()
+                .is_none_or(|it| it.shape.client_streams());
             // A stream decompresses nothing before the layers have admitted the call.
             let this = Arc::clone(&messages);
-            request.body = Body::stream(Mapped(request.body, move |it| {
-                this.unpack(&this.compression.requests, encoding, &it)
-            }));
+            request.body = Body::stream(Mapped(
+                request.body,
+                move |it| this.unpack(&this.compression.requests, encoding, &it),
+                is_stream.then(|| Arc::clone(&messages)),
+            ));
         }
         let mut response = self.0.dispatch(request).await?;
         response.metadata.remove(ENCODING);
@@ -133,7 +139,7 @@ impl<D: Dispatch> Dispatch for Served<D> {
                 sizes.of_responses(),
             )
         {
-            response.body = map(response.body, move |it| {
+            response.body = map(response.body, None, move |it| {
                 messages.pack(&messages.compression.responses, encoding, &it)
             })?;
         }
@@ -147,7 +153,7 @@ struct Messages {
     compression: Arc<Compression>,
     max_sent_bytes: usize,
     max_received_bytes: usize,
-    /// Covers the last decompressed message, which has cost its sender almost nothing.
+    /// Covers the last decompressed message, which has cost its sender almost nothing, until the reader of a stream waits for the next.
     charge: Mutex<Option<Charge>>,
 }
 
@@ -233,18 +239,25 @@ fn take_encoding(metadata: &mut Metadata) -> Result<Option<Encoding>> {
 /// Converts each message. A single message stays one, so that it can use a lane.
 fn map(
     mut body: Body,
+    charged: Option<Arc<Messages>>,
     convert: impl Fn(Bytes) -> Result<Bytes> + Send + Unpin + 'static,
 ) -> Result<Body> {
     Ok(match body.take_one() {
         Some(message) => Body::one_with(convert(message)?, body.take_trailers()),
-        None => Body::stream(Mapped(body, convert)),
+        None => Body::stream(Mapped(body, convert, charged)),
     })
 }
 
-struct Mapped<F>(Body, F);
+/// A body, the conversion of its messages, and the call to which they are charged.
+struct Mapped<F>(Body, F, Option<Arc<Messages>>);
 
 impl<F: Fn(Bytes) -> Result<Bytes> + Send + Unpin> BodyStream for Mapped<F> {
     fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        if let Some(messages) = &self.2
+            && let Some(charge) = &mut *lock(&messages.charge)
+        {
+            charge.set(0).map_err(inbound_exceeded)?;
+        }
         self.0.poll_next(cx).map(|it| Some(it?.and_then(&self.1)))
     }
 

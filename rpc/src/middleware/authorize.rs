@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use crate::{
     call::{Method, Peer, Request, Response},
-    dispatch::{Dispatch, Layer, as_inner},
+    dispatch::{Dispatch, Layer},
     metadata::Metadata,
     method::MethodDescriptor,
     peers::Session,
@@ -170,7 +170,9 @@ impl<D: Dispatch, A: Authorizer> Dispatch for Authorized<D, A> {
         self.inner.dispatch(request).await
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }
 
 impl<D: Clone, A> Clone for Authorized<D, A> {

@@ -2,7 +2,7 @@
 
 use crate::{
     call::{Encoding, Request, Response},
-    dispatch::{Channel, Dispatch, as_inner},
+    dispatch::{Channel, Dispatch},
     status::Result,
 };
 
@@ -37,5 +37,7 @@ impl Dispatch for Compressed {
         self.inner.dispatch(request)
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }

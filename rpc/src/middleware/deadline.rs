@@ -4,7 +4,8 @@ use std::{pin::pin, time::Duration};
 
 use crate::{
     call::{Expiry, Request, Response, Side},
-    dispatch::{Dispatch, Layer, as_inner},
+    dispatch::{Dispatch, Layer},
+    metadata::HEALTH_PROBE,
     platform::Instant,
     status::Result,
 };
@@ -81,11 +82,12 @@ impl<D: Dispatch> Dispatch for Deadlined<D> {
             request.resolve_to(method);
         }
         let deadline = self.deadline.of(request.deadline);
-        if deadline == sent {
+        // A limit for the calls of the program must not make a healthy member of a group look sick.
+        if deadline == sent || request.is_hook() && request.metadata.get(HEALTH_PROBE).is_some() {
             // The deadline is unchanged, so the component that set it also enforces it.
             return self.inner.dispatch(request).await;
         }
-        request.has_own_deadline &= request.deadline == deadline;
+        request.attempt.has_own_deadline &= request.deadline == deadline;
         request.deadline = deadline;
         let mut expiry = Expiry::new(request.method.clone(), Side::Client, deadline, None)?;
         let mut response = expiry.run(pin!(self.inner.dispatch(request))).await?;
@@ -93,5 +95,7 @@ impl<D: Dispatch> Dispatch for Deadlined<D> {
         Ok(response)
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }

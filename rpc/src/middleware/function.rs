@@ -4,13 +4,9 @@ use std::{fmt, sync::Arc};
 
 use futures_util::TryFutureExt as _;
 
-use crate::size_limits::SizeLimits;
 use crate::{
-    call::{Codec, Request, Response},
-    connection::ChannelState,
-    connection::Destination,
-    dispatch::{BoxFuture, Channel, Dispatch, Layer},
-    method::{MethodDescriptor, ServiceDescriptor},
+    call::{Request, Response},
+    dispatch::{Channel, Dispatch, Layer},
     status::Result,
 };
 
@@ -80,32 +76,12 @@ where
     Fut: Future<Output = Result<Response>> + Send,
 {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
-        let check = request.executions.watch();
+        let check = request.attempt.executions.watch();
         (self.function)(request, self.next.clone()).map_err(check)
     }
 
-    fn size_limits(&self) -> SizeLimits {
-        self.next.0.size_limits()
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        self.next.0.destination()
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        self.next.0.state()
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        self.next.0.close_channel()
-    }
-
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.next.0.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.next.0.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.next.0)
     }
 }
 

@@ -10,9 +10,9 @@ use std::{
 
 use crate::{
     admission::{Place, Places},
-    call::{Expiry, Method, Observer, Request, Response, Side, Unsent, observe},
+    call::{Expiry, Method, Observer, Request, Response, Side, Ticket, Unsent, observe},
     code::Code,
-    dispatch::{Dispatch, Layer, as_inner},
+    dispatch::{Dispatch, Layer},
     platform::Instant,
     status::{Result, Status},
 };
@@ -21,6 +21,8 @@ use crate::{
 /// within their deadline. If the queue is full, calls are rejected with `RESOURCE_EXHAUSTED`.
 ///
 /// Clones share one limit: if they are added to several routers or channels, the limit applies to all of them together.
+///
+/// On a client, the calls of `on_connect` and the health checks of a group take no place, because other calls wait for them.
 #[derive(Clone, Debug)]
 pub struct Limit(Arc<State>);
 
@@ -133,17 +135,30 @@ pub struct Limited<D> {
 impl<D: Dispatch> Dispatch for Limited<D> {
     async fn dispatch(&self, request: Request) -> Result<Response> {
         let deadline = request.deadline;
-        let place = self
-            .limit
-            .acquire(&request.method, deadline, &request.unsent)
-            .await?;
-        observe(Running(Some(place)), deadline, || {
-            self.inner.dispatch(request)
-        })
-        .await
+        // The calls that hold all places may be waiting for this login.
+        let place = if request.is_hook() {
+            None
+        } else {
+            let place = pin!(self.limit.acquire(
+                &request.method,
+                deadline,
+                &request.attempt.unsent
+            ));
+            let ticket = request
+                .is_oneway()
+                .then(|| request.extensions.get::<Arc<Ticket>>())
+                .flatten();
+            Some(match ticket {
+                Some(ticket) => ticket.in_order(place).await?,
+                None => place.await?,
+            })
+        };
+        observe(Running(place), deadline, || self.inner.dispatch(request)).await
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }
 
 struct Running(Option<Place>);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     call::{Observer, Request, Response, counted, observe},
     code::Code,
-    dispatch::{Channel, Dispatch, Layer, as_inner},
+    dispatch::{Channel, Dispatch, Layer},
     observe::{MethodMetrics, Metrics, Side},
     platform::Instant,
     status::Result,
@@ -75,7 +75,7 @@ impl<D: Dispatch> Dispatch for Measured<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         async move {
             let side = self.measure.side;
-            request.is_measured |= side == Side::Client;
+            request.attempt.is_measured |= side == Side::Client;
             let method = self.measure.metrics.of(side, request.method.descriptor());
             method.begin();
             let count = move |method: &MethodMetrics, bytes| match side {
@@ -97,7 +97,9 @@ impl<D: Dispatch> Dispatch for Measured<D> {
         }
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }
 
 /// Counts the calls to a connected peer that the program does not count itself.
@@ -108,14 +110,16 @@ struct Reverse {
 
 impl Dispatch for Reverse {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        if request.is_measured {
+        if request.attempt.is_measured {
             self.inner.dispatch_boxed(request)
         } else {
             self.measured.dispatch_boxed(request)
         }
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }
 
 struct CallMetrics {

@@ -1,16 +1,14 @@
 //! [`Retry`]: sends failed calls again where that is safe.
 
-use std::{
-    sync::{Arc, atomic::AtomicUsize},
-    time::Duration,
-};
+use std::time::Duration;
 
+use super::policy::{MethodPolicy, Rules};
 use crate::{
     backoff::Backoff,
-    call::{Kept, Policy, Request, Response, Wait, send},
+    call::{Request, Response},
     code::Code,
-    dispatch::{Dispatch, Layer, as_inner},
-    status::{Result, Status},
+    dispatch::{Dispatch, Layer},
+    status::Result,
 };
 
 /// Sends calls again that failed with `UNAVAILABLE`, where that is safe: the method is idempotent, or the server certainly did not begin to
@@ -23,13 +21,14 @@ use crate::{
 /// shapes, unless [`max_attempts`](Self::max_attempts) is set.
 ///
 /// A [pooled channel](crate::PooledChannel) already retries idempotent methods. This layer replaces these retries. Use it to change the
-/// number of attempts, the back-off or the codes, or for channels without a pool.
+/// number of attempts, the back-off or the codes, or for channels without a pool. It is a preset of
+/// [`CallPolicy`](super::CallPolicy), which can also repeat other methods.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
     max_attempts: u32,
     backoff: Backoff,
     codes: u32,
-    wait: Wait,
+    waits: bool,
 }
 
 impl Retry {
@@ -46,7 +45,7 @@ impl Retry {
                 longest: Duration::from_secs(2),
             },
             codes: bit(Code::Unavailable),
-            wait: Wait::Yes,
+            waits: true,
         }
     }
 
@@ -55,7 +54,7 @@ impl Retry {
     #[must_use]
     pub const fn max_attempts(mut self, max: u32) -> Self {
         self.max_attempts = max;
-        self.wait = Wait::No;
+        self.waits = false;
         self
     }
 
@@ -84,10 +83,15 @@ impl Layer for Retry {
     type Dispatch<D: Dispatch> = Retried<D>;
 
     fn layer<D: Dispatch>(&self, inner: D) -> Retried<D> {
+        let codes = (0..u32::BITS)
+            .filter(|it| self.codes >> it & 1 == 1)
+            .map(Code::from_number);
+        let policy = MethodPolicy::cautious(self.waits)
+            .retry(self.max_attempts, codes)
+            .backoff(self.backoff.first, self.backoff.longest, 2.0);
         Retried {
             inner,
-            retry: *self,
-            kept_bytes: Arc::default(),
+            rules: Rules::new(policy),
         }
     }
 }
@@ -96,51 +100,16 @@ impl Layer for Retry {
 #[derive(Clone, Debug)]
 pub struct Retried<D> {
     inner: D,
-    retry: Retry,
-    kept_bytes: Arc<AtomicUsize>,
+    rules: Rules,
 }
 
 impl<D: Dispatch> Dispatch for Retried<D> {
-    async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        // A dual channel above has a better alternative than waiting.
-        if request.deadline.is_some() && !request.is_retried {
-            request.wait = request.wait.max(self.retry.wait);
-        }
-        let attempts = Attempts {
-            layer: self,
-            made: 0,
-        };
-        if request.body.as_one().is_none() {
-            let check = request.executions.watch();
-            return self.inner.dispatch(request).await.map_err(check);
-        }
-        request.is_retried = true;
-        send(attempts, &self.kept_bytes, request).await
+    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        self.rules.call(&self.inner, request, None)
     }
 
-    as_inner!();
-}
-
-struct Attempts<'a, D> {
-    layer: &'a Retried<D>,
-    made: u32,
-}
-
-impl<D: Dispatch> Policy for Attempts<'_, D> {
-    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
-        let mut request = kept.copy();
-        if self.made > 0 {
-            request.metadata.set_previous_attempts(self.made);
-        }
-        self.made += 1;
-        let check = request.executions.watch();
-        self.layer.inner.dispatch(request).await.map_err(check)
-    }
-
-    async fn failed(&mut self, status: &Status) -> Option<Duration> {
-        let retry = &self.layer.retry;
-        (self.made < retry.max_attempts && retry.codes & bit(status.code()) != 0)
-            .then(|| retry.backoff.jittered(self.made))
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
     }
 }
 

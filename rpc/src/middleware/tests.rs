@@ -290,7 +290,7 @@ async fn retries_back_off_are_counted_and_respect_the_deadline() {
 async fn recalled(channel: impl Dispatch, index: usize) -> (Status, Duration) {
     let mut request = Request::new(method(index), Codec::Protobuf, Body::one("".into()));
     let recall = Arc::new(Recall::default());
-    request.unsent = recall.calls();
+    request.attempt.unsent = recall.calls();
     let (began, call) = (Instant::now(), channel.dispatch(request));
     let (answer, ()) = tokio::join!(call, async {
         tokio::time::sleep(SECOND).await;

@@ -14,7 +14,7 @@ use tower::{BoxError, Service, load_shed::error::Overloaded, timeout::error::Ela
 use super::function::Next;
 use crate::{
     call::{Expiry, Request, Response, Side},
-    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, as_inner},
+    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState},
     platform::lock,
     status::{Result, Status},
 };
@@ -109,7 +109,7 @@ where
     S: Service<Request, Response = Response, Error: Into<BoxError>, Future: Send> + Send + 'static,
 {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        let check = request.executions.watch();
+        let check = request.attempt.executions.watch();
         let mut expiry = Expiry::new(request.method.clone(), Side::Queue, request.deadline, None)?;
         request.set_extension(Entered(Arc::clone(&self.inner)));
         let begin = async {
@@ -128,7 +128,9 @@ where
             .map_err(check)
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }
 
 impl Service<Request> for Next {

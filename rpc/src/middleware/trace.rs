@@ -6,7 +6,7 @@ use super::telemetry;
 use crate::{
     call::{Observer, Request, Response, observe},
     code::Code,
-    dispatch::{Dispatch, Layer, as_inner},
+    dispatch::{Dispatch, Layer},
     observe::{Side, TraceContext, names},
     status::Result,
 };
@@ -140,7 +140,9 @@ impl<D: Dispatch> Dispatch for Traced<D> {
         }
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }
 
 struct InSpan(Span, Side);

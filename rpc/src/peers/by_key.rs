@@ -74,7 +74,7 @@ impl Dispatch for ByKey {
     }
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
-        if request.wait.take_over() {
+        if request.attempt.wait.take_over() {
             return Box::pin(async move { send(self, &Arc::default(), request).await });
         }
         self.call(request)
@@ -112,7 +112,7 @@ impl Policy for &ByKey {
             None => arrived.await,
         }
         let mut request = kept.copy();
-        let check = request.executions.watch();
+        let check = request.attempt.executions.watch();
         self.call(request).await.map_err(check)
     }
 

@@ -5,12 +5,9 @@ use std::sync::{Arc, OnceLock};
 use futures_util::FutureExt as _;
 
 use crate::{
-    call::{Codec, Request, Response},
-    connection::{ChannelState, Destination},
+    call::{Request, Response},
     dispatch::{BoxFuture, Channel, Dispatch},
     metadata::Metadata,
-    method::ServiceDescriptor,
-    size_limits::SizeLimits,
     status::Result,
 };
 
@@ -69,24 +66,8 @@ impl Dispatch for Asking {
         result
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec(service)
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        self.0.close_channel()
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        self.0.state()
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        self.0.destination()
-    }
-
-    fn size_limits(&self) -> SizeLimits {
-        self.0.size_limits()
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.0)
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
 
 use super::activity::Activity;
 use crate::{
-    call::{Codec, Context, Peer, Request, Response},
+    call::{Codec, Context, Origin, Peer, Request, Response},
     connection::ChannelState,
     connection::Destination,
     connection::{Lifecycle, Phase},
@@ -341,7 +341,9 @@ impl Dispatch for Reverse {
     }
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
-        request.is_nested |= self.is_nested;
+        if self.is_nested {
+            request.attempt.origin = Origin::Handler;
+        }
         match self.open() {
             Ok(channel) => channel.dispatch_boxed(request),
             Err(status) => {

@@ -2,6 +2,16 @@
 
 use std::path::Path;
 
+/// Returns a new key. In a simulation, the seed determines it.
+#[cfg(feature = "iroh")]
+pub(crate) fn generate() -> iroh::SecretKey {
+    #[cfg(feature = "testing")]
+    if super::simulated::Process::current().is_some() {
+        return iroh::SecretKey::from_bytes(&[0; 32].map(|_| super::random_u64() as u8));
+    }
+    iroh::SecretKey::generate()
+}
+
 /// Reads the content of a file with an iroh key. Editors may have added white space or a byte order mark, or saved the text as UTF-16.
 ///
 /// # Errors

@@ -21,6 +21,7 @@ mod random;
 )]
 pub(crate) mod simulated;
 mod sync;
+pub(crate) mod task;
 mod workers;
 
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
@@ -57,18 +58,29 @@ pub(crate) use workers::{has_workers, wake_last, wake_worker, yield_to_sockets};
 #[cfg(any(feature = "iroh", feature = "testing-browser"))]
 pub(crate) const IS_BROWSER: bool = cfg!(all(target_family = "wasm", target_os = "unknown"));
 
-/// Same as `tokio::select!`, which polls its branches in an order that no seed determines. A simulation
-/// polls them from the top.
+/// Same as `tokio::select!`, which polls its branches in an order that no seed determines. In a simulation, the seed decides whether
+/// they are polled from the top or from the bottom, so that each branch can win against each other.
 #[cfg(feature = "testing")]
 macro_rules! select {
+    (@reversed [$($done:tt)*]) => { tokio::select! { biased; $($done)* } };
+    (@reversed [$($done:tt)*] , $($rest:tt)*) => { select!(@reversed [$($done)*] $($rest)*) };
+    (@reversed [$($done:tt)*] $output:pat = $future:expr $(, if $guard:expr)? => $body:block $($rest:tt)*) => {
+        select!(@reversed [$output = $future $(, if $guard)? => $body, $($done)*] $($rest)*)
+    };
+    (@reversed [$($done:tt)*] $output:pat = $future:expr $(, if $guard:expr)? => $body:expr $(, $($rest:tt)*)?) => {
+        select!(@reversed [$output = $future $(, if $guard)? => { $body }, $($done)*] $($($rest)*)?)
+    };
     ($($branches:tt)*) => {
-        if $crate::platform::simulated::Process::current().is_some() {
+        if $crate::platform::simulated::Process::current().is_none() {
+            tokio::select! { $($branches)* }
+        } else if $crate::platform::random_u64() & 1 == 0 {
             tokio::select! { biased; $($branches)* }
         } else {
-            tokio::select! { $($branches)* }
+            select!(@reversed [] $($branches)*)
         }
     };
 }
+
 #[cfg(not(feature = "testing"))]
 macro_rules! select {
     ($($branches:tt)*) => { tokio::select! { $($branches)* } };

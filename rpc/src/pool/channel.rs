@@ -14,10 +14,11 @@ use futures_util::{FutureExt as _, future::join_all};
 use super::{
     config::PoolConfig,
     entry::Entry,
+    hooks::Hooks,
     resend::Attempts,
     target::{HasWaiter, Target},
 };
-use crate::{call::Hook, dispatch::Channel};
+
 use crate::{
     call::{Codec, Deliveries, Delivery, GRACE, Method, Request, Response, Wait, send},
     connection::ChannelState,
@@ -301,11 +302,9 @@ impl<C: Connect> PooledChannel<C> {
         }
     }
 
-    /// Sets the hook for the connections of a channel that has none yet.
-    pub(crate) fn with_login(self, login: Option<Hook<Channel>>) -> Self {
-        if let Some(login) = login {
-            self.target.events.login.get_or_init(|| login);
-        }
+    /// Sets the hooks for the connections of a channel that has none yet.
+    pub(crate) fn with_hooks(self, hooks: Hooks) -> Self {
+        self.target.events.hooks.get_or_init(|| hooks);
         self
     }
 
@@ -334,8 +333,11 @@ impl<C: Connect> PooledChannel<C> {
         let this = self.clone();
         Box::pin(Delivery::carry(request, |mut request| async move {
             this.deliveries.admit(&request)?;
+            if this.target.is_balanced() {
+                Delivery::balance(&request);
+            }
             // A `Retry` above never learns that a queued call was refused.
-            request.is_retried = false;
+            request.attempt.is_retried = false;
             this.send(request).await
         }))
     }
@@ -592,7 +594,7 @@ mod tests {
         let (pool, _) = pool(PoolConfig::default());
         let recall = Arc::new(Recall::default());
         let mut request = Request::new(method(UNARY), Codec::Protobuf, Body::empty());
-        request.unsent = recall.calls();
+        request.attempt.unsent = recall.calls();
         let channel = pool.channel("hang");
         let (began, call) = (Instant::now(), channel.dispatch(request));
         let (answer, ()) = tokio::join!(call, async {

@@ -15,15 +15,16 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use super::{
     config::PoolConfig,
-    outlier::Outlier,
+    hooks::{Hooks, Login},
+    outlier::{Outlier, PATIENCE},
     slot::{Next, REFUSED_WITHIN, Slot},
 };
 use crate::{
-    call::{GRACE, Hook},
+    call::GRACE,
     code::Code,
     connection::ChannelState,
     connection::{Destination, NetworkPath},
-    dispatch::{Channel, Connect, Dispatch as _, Refused},
+    dispatch::{Connect, Dispatch as _, Refused},
     platform::after,
     platform::lock,
     platform::random_u64,
@@ -60,6 +61,8 @@ struct State<K> {
     redials: u32,
     /// Reason why the last connection has ended, if the entry stays connected.
     ended: Option<Status>,
+    /// The calls of the last login. They survive a silence and an idle time, until the next connection begins its own.
+    login: Option<Login>,
 }
 
 /// Events of all entries of one channel.
@@ -70,8 +73,7 @@ pub(super) struct Events {
     pub(super) checks_health: AtomicBool,
     /// Notified at intervals while the group balances calls.
     pub(super) check_due: Notify,
-    /// Runs on each new connection before calls get it.
-    pub(super) login: OnceLock<Hook<Channel>>,
+    pub(super) hooks: OnceLock<Hooks>,
     /// Whether a connection has ended since the last call of [`take_lost`](Self::take_lost).
     lost: AtomicBool,
 }
@@ -118,6 +120,7 @@ impl<C: Connect> Entry<C> {
                 is_evicted: false,
                 redials: 0,
                 ended: None,
+                login: None,
             }),
             events,
             counted_attempt: AtomicU64::new(0),
@@ -155,6 +158,16 @@ impl<C: Connect> Entry<C> {
         let state = self.lock();
         let is_silent = C::is_silent(state.slot.connection()?);
         (!is_silent).then(|| (state.outlier.is_avoided(now), state.slot.calls()))
+    }
+
+    /// Returns the time until which calls would rather wait for this address than use one that is avoided.
+    pub(super) fn expected_until(&self, now: Instant) -> Option<Instant> {
+        let state = self.lock();
+        let since = match state.slot.connection() {
+            Some(_) => state.outlier.unchecked_since,
+            None => state.slot.first_attempt_since(now),
+        };
+        Some(since? + PATIENCE).filter(|it| *it > now)
     }
 
     pub(super) fn state(&self) -> ChannelState {
@@ -197,12 +210,17 @@ impl<C: Connect> Entry<C> {
     pub(super) fn evict(&self) -> Option<JoinHandle<()>> {
         // The slot is reset and the task is taken under one lock. The result of the aborted task is then ignored instead of being counted
         // as a failed attempt, and the task of a later attempt cannot be aborted by mistake.
-        let (task, discarded) = {
+        let (task, discarded, login) = {
             let mut state = self.lock();
             state.slot.reset();
             state.is_evicted = true;
-            (state.task.take(), state.slot.take_discarded())
+            (
+                state.task.take(),
+                state.slot.take_discarded(),
+                state.login.take(),
+            )
         };
+        drop(login);
         if let Some(task) = &task {
             task.abort();
         }
@@ -318,13 +336,19 @@ impl<C: Connect> Entry<C> {
             attempt,
             answered: false,
             has_failed: None,
+            waiting: (None, None),
             is_stream: false,
             connection,
         }
     }
 
     /// Records the result of an attempt. Returns whether its connection is now the one that calls use.
-    pub(super) fn dialled(&self, attempt: u64, result: Result<C::Connection>) -> bool {
+    pub(super) fn dialled(
+        &self,
+        attempt: u64,
+        result: Result<C::Connection>,
+        mut login: Option<Login>,
+    ) -> bool {
         let opened = result.as_ref().ok().map(|connection| {
             connection
                 .destination()
@@ -342,7 +366,13 @@ impl<C: Connect> Entry<C> {
                 .slot
                 .dialled(attempt, result, &self.config, Instant::now(), random_u64());
         if is_current {
-            state.outlier = Outlier::default();
+            state.outlier = Outlier::new(
+                self.events
+                    .checks_health
+                    .load(Ordering::Relaxed)
+                    .then(Instant::now),
+            );
+            std::mem::swap(&mut state.login, &mut login);
         }
         // Under the lock, so that no reader sees the connection before its announcement, and then twice.
         self.destination
@@ -430,7 +460,8 @@ async fn dial_and_watch<C: Connect>(
         attempt,
     };
     let limit = config.connect_timeout;
-    let login = entry.upgrade()?.events.login.get().cloned();
+    let events = Arc::clone(&entry.upgrade()?.events);
+    let (hooks, mut login) = (events.hooks.get().filter(|it| it.login.is_some()), None);
     let result = loop {
         let began = Instant::now();
         let result = timeout(limit, connect.connect(&peer)).await;
@@ -438,13 +469,18 @@ async fn dial_and_watch<C: Connect>(
             Ok(result) => (result, began.elapsed() >= REFUSED_WITHIN),
             Err(_) => (Err(Status::unavailable(no_answer(limit))), true),
         };
-        let result = match (result, &login) {
-            (Ok(connection), Some(login)) => {
-                match Box::pin(log_in::<C>(login, &connection, &peer, limit)).await {
-                    Ok(()) => Ok(connection),
+        let result = match (result, hooks) {
+            (Ok(connection), Some(hooks)) => {
+                let earlier = entry.upgrade()?.lock().login.take();
+                drop(earlier);
+                match Box::pin(hooks.log_in(connection.clone(), &peer, limit)).await {
+                    Ok(done) => {
+                        login = Some(done);
+                        Ok(connection)
+                    }
                     // The server has answered, so a further attempt must wait for the back-off.
                     Err(status) if C::closed(&connection).now_or_never().is_none() => {
-                        // The hook may have kept its channel, which would keep an offer alive.
+                        // Tells the server at once that an offer has ended.
                         spawn(async move { connection.close_channel().await });
                         break Err(status);
                     }
@@ -453,11 +489,10 @@ async fn dial_and_watch<C: Connect>(
             }
             (result, _) => result,
         };
-        let until = if is_silent {
-            retries.silent_until
-        } else {
-            retries.refused_until
-        };
+        // Over iroh, the closed port of a server that restarts is silent too.
+        let until = retries
+            .refused_until
+            .max(retries.silent_until.filter(|_| is_silent));
         match result {
             Err(status)
                 if status.code() == Code::Unavailable
@@ -477,8 +512,7 @@ async fn dial_and_watch<C: Connect>(
     let connection = result.as_ref().ok().cloned();
     fail_on_drop.disarm();
     let open = entry.upgrade()?;
-    let is_current = open.dialled(attempt, result);
-    let events = Arc::clone(&open.events);
+    let is_current = open.dialled(attempt, result, login);
     drop(open);
     let (connection, since) = (connection.filter(|_| is_current)?, Instant::now());
     tracing::debug!(?peer, attempt, "connected");
@@ -515,37 +549,6 @@ async fn dial_and_watch<C: Connect>(
     }
 }
 
-/// Runs the hook of `on_connect`, and waits for its one-way calls.
-async fn log_in<C: Connect>(
-    login: &Hook<Channel>,
-    connection: &C::Connection,
-    peer: &C::Peer,
-    limit: Duration,
-) -> Result<()> {
-    let channel = Channel::new(connection.clone());
-    let done = timeout(limit, async {
-        login.run(channel.clone()).await?;
-        channel.flush().await
-    })
-    .await;
-    let done = done.unwrap_or_else(|_| {
-        Err(Status::unavailable(format!(
-            "it took more than {limit:?} (`PoolConfig::connect_timeout`); it must call through the \
-             channel that it receives, and must not wait for a handler that calls the server"
-        )))
-    });
-    done.map_err(|why| {
-        if Refused::is_source_of(&why) {
-            return why;
-        }
-        let message = format!(
-            "the login (`on_connect`) at {peer:?} has failed: {}",
-            why.message()
-        );
-        Status::new(why.code(), message).with_source(why)
-    })
-}
-
 /// Asks a member of a group for its health. A member without that service is asked only to see whether
 /// it still answers. A stream of `Watch` would hold a place in the server's limits, and delay its
 /// shutdown.
@@ -554,17 +557,28 @@ async fn check_health<C: Connect>(
     connection: &C::Connection,
     events: &Events,
 ) -> Option<()> {
-    let mut has_service = true;
+    let (mut has_service, mut channel) = (true, None);
     loop {
         if events.checks_health.load(Ordering::Relaxed)
             && (has_service || entry.upgrade()?.lock().outlier.is_in_doubt)
         {
-            let is_serving = C::is_serving(connection).await;
-            entry
-                .upgrade()?
+            let hooks = events.hooks.get()?;
+            let is_serving = C::is_serving(
+                channel
+                    .get_or_insert_with(|| hooks.channel(connection.clone()))
+                    .clone(),
+            )
+            .await;
+            // A server that has not admitted the connection answers the check with its refusal.
+            let is_open = C::closed(connection).now_or_never().is_none();
+            let entry = entry.upgrade()?;
+            let was_unknown = entry
                 .lock()
                 .outlier
-                .reported(is_serving != Some(false));
+                .reported(is_open && is_serving != Some(false));
+            if was_unknown {
+                entry.destination.publish(None);
+            }
             has_service = is_serving.is_some();
         }
         events.check_due.notified().await;
@@ -592,7 +606,7 @@ impl<C: Connect> Drop for FailOnDrop<C> {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.upgrade() {
             let reason = Status::internal("the attempt to connect broke off");
-            entry.dialled(self.attempt, Err(reason));
+            entry.dialled(self.attempt, Err(reason), None);
         }
     }
 }
@@ -604,6 +618,8 @@ pub(super) struct Lease<C: Connect> {
     answered: bool,
     /// Whether the server has failed the call. `None` if the call was cancelled.
     pub(super) has_failed: Option<bool>,
+    /// The beginning and the deadline of a call that waits for its server. A call that times out is cancelled by its caller.
+    pub(super) waiting: (Option<Instant>, Option<Instant>),
     is_stream: bool,
     pub(super) connection: C::Connection,
 }
@@ -673,10 +689,16 @@ impl<C: Connect> Drop for Lease<C> {
             .slot
             .release(self.attempt, self.answered, Instant::now);
         state.outlier.is_in_doubt |= self.has_failed.is_none();
-        if let Some(has_failed) = self.has_failed
-            && self.attempt == state.slot.attempt()
-        {
-            state.outlier.end(has_failed, Instant::now);
+        if self.attempt != state.slot.attempt() {
+            return;
+        }
+        match (self.has_failed, self.waiting) {
+            (_, (_, Some(deadline))) if Instant::now() >= deadline => {
+                state.outlier.end(true, Instant::now)
+            }
+            (Some(has_failed), _) => state.outlier.end(has_failed, Instant::now),
+            (None, (Some(since), _)) => state.outlier.given_up(since, Instant::now()),
+            (None, _) => {}
         }
     }
 }

@@ -4,6 +4,7 @@
 mod channel;
 mod config;
 mod entry;
+mod hooks;
 mod outlier;
 mod resend;
 mod slot;
@@ -12,4 +13,5 @@ mod target;
 pub(crate) use channel::RESTART_TIME;
 pub use channel::{Pool, PooledChannel};
 pub use config::PoolConfig;
+pub(crate) use hooks::Hooks;
 pub use target::MAX_ADDRESSES;

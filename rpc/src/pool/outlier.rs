@@ -16,12 +16,23 @@ pub(super) struct Outlier {
     until: Option<Instant>,
     /// Whether a call has begun since the ejection. The success of an earlier call proves nothing.
     is_on_trial: bool,
+    /// Time for which callers have waited in vain since the last result.
+    unanswered: Duration,
     is_not_serving: bool,
+    /// Time of the connection, until its first health check has ended. The server may not even have admitted it.
+    pub(super) unchecked_since: Option<Instant>,
     /// Whether a call was given up since the last health check. The server may be frozen.
     pub(super) is_in_doubt: bool,
 }
 
 impl Outlier {
+    pub(super) fn new(unchecked_since: Option<Instant>) -> Self {
+        Self {
+            unchecked_since,
+            ..Self::default()
+        }
+    }
+
     /// Returns whether a status blames the server, and not the application. `None` proves neither.
     pub(super) fn is_failure(status: &Status) -> Option<bool> {
         Some(match status.code() {
@@ -33,7 +44,7 @@ impl Outlier {
     }
 
     pub(super) fn is_avoided(&self, now: Instant) -> bool {
-        self.is_not_serving || self.until > Some(now)
+        self.is_not_serving || self.unchecked_since.is_some() || self.until > Some(now)
     }
 
     /// Records the beginning of a call. An ejected address gets one call for each period.
@@ -50,6 +61,7 @@ impl Outlier {
 
     #[inline]
     pub(super) fn end(&mut self, has_failed: bool, now: impl FnOnce() -> Instant) {
+        self.unanswered = Duration::ZERO;
         if has_failed {
             (self.score, self.is_on_trial) = ((self.score + FAILURE).min(EJECTED), false);
             if self.score == EJECTED && self.until.is_none() {
@@ -61,12 +73,21 @@ impl Outlier {
         }
     }
 
-    /// Records the answer to a health check. A server that has recovered begins anew.
-    pub(super) fn reported(&mut self, is_serving: bool) {
+    /// Records a call that its caller has dropped. Callers with a timeout of their own look like that.
+    pub(super) fn given_up(&mut self, since: Instant, now: Instant) {
+        self.unanswered += now - since;
+        if self.unanswered >= PATIENCE {
+            self.end(true, || now);
+        }
+    }
+
+    /// Records the answer to a health check, and returns whether it is the first. A server that has recovered begins anew.
+    pub(super) fn reported(&mut self, is_serving: bool) -> bool {
         if self.is_not_serving && is_serving {
             *self = Self::default();
         }
         (self.is_not_serving, self.is_in_doubt) = (!is_serving, !is_serving);
+        self.unchecked_since.take().is_some()
     }
 
     fn eject(&mut self, now: Instant) {
@@ -83,3 +104,6 @@ const EJECTION: Backoff = Backoff {
     first: Duration::from_secs(3),
     longest: Duration::from_secs(30),
 };
+
+/// Time in which a healthy member answers a new connection, a health check or a call.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);

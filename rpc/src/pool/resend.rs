@@ -13,10 +13,11 @@ use futures_util::FutureExt as _;
 use super::{entry::Lease, outlier::Outlier, target::Target};
 use crate::{
     backoff::Backoff,
-    call::{Batch, Body, BodyStream, Deliveries, Delivery, Kept, Policy, Request, Response, Tried},
+    call::{Batch, Body, BodyStream, Deliveries, Delivery, Kept, Policy, Request, Response, Wait},
     code::Code,
     dispatch::{Connect, Dispatch, Refused},
     metadata::Metadata,
+    platform::{Instant, lock},
     status::{Result, Status},
 };
 
@@ -51,6 +52,8 @@ pub(super) struct Attempts<'a, C: Connect> {
     lease: Option<Lease<C>>,
     /// Whether the call is retried if a handler may have seen it.
     is_retried: bool,
+    /// Whether the call waits for its server until its deadline.
+    waits: bool,
     max_refusals: u32,
     /// Number of failed attempts that a handler may have seen.
     retries: u32,
@@ -66,12 +69,13 @@ impl<'a, C: Connect> Attempts<'a, C> {
         request: &Request,
     ) -> Self {
         // A layer above that retries the call may have a better alternative than waiting.
-        let is_outermost = !request.is_retried;
+        let is_outermost = !request.attempt.is_retried;
         Self {
             target,
             channel,
             lease: None,
             is_retried: retries && is_outermost,
+            waits: matches!(request.attempt.wait, Wait::Yes),
             max_refusals: if is_outermost { MAX_REFUSALS } else { 1 },
             retries: 0,
             refusals: 0,
@@ -86,8 +90,8 @@ impl<C: Connect> Policy for Attempts<'_, C> {
         if self.retries > 0 {
             request.metadata.set_previous_attempts(self.retries);
         }
-        let (method, unsent) = (&request.method, &request.unsent);
-        let tried = request.extensions.get::<Tried>();
+        let (method, unsent) = (&request.method, &request.attempt.unsent);
+        let tried = request.attempt.tried.as_deref();
         let mut lease = match tried
             .and_then(|it| target.untried(it))
             .or_else(|| target.ready())
@@ -98,13 +102,16 @@ impl<C: Connect> Policy for Attempts<'_, C> {
                 Box::pin(unsent.clone().wait(target.connected(
                     method,
                     request.deadline,
-                    (request.wait, self.channel),
+                    (request.attempt.wait, self.channel),
                 )))
                 .await?
             }
         };
         if let Some(tried) = tried {
-            crate::platform::lock(&tried.0).push(Arc::as_ptr(lease.entry()).addr());
+            lock(tried).push(Arc::as_ptr(lease.entry()).addr());
+        }
+        if request.is_oneway() {
+            Delivery::passes(request, &lease.entry().destination);
         }
         if !lease.claim(method.may_stream(), usize::MAX) {
             lease = Box::pin(
@@ -116,8 +123,12 @@ impl<C: Connect> Policy for Attempts<'_, C> {
             )
             .await?;
         }
-        if request.is_oneway() {
-            Delivery::passes(request, &lease.entry().destination);
+        if target.is_balanced() {
+            // A stream can be quiet for a good reason, so only its deadline blames the server.
+            lease.waiting = (
+                (!request.body.is_stream()).then(Instant::now),
+                request.deadline,
+            );
         }
         let answer = loop {
             match lease.connection.dispatch(kept.copy()).await {
@@ -130,6 +141,7 @@ impl<C: Connect> Policy for Attempts<'_, C> {
             Ok(mut response) => {
                 lease.answered();
                 lease.has_failed = Some(false);
+                lease.waiting = (None, lease.waiting.1.filter(|_| response.body.is_stream()));
                 target.throttle.succeeded();
                 if response.body.is_stream() {
                     response.body = Body::stream(Responses {
@@ -151,7 +163,8 @@ impl<C: Connect> Policy for Attempts<'_, C> {
         let (mut lease, throttle) = (self.lease.take()?, &self.target.throttle);
         // Another member may take the call. Otherwise the back-off answers with the same reason.
         if Refused::is_source_of(status) {
-            self.refusals += 1;
+            // The back-off also paces a call that waits, so its refusals need no limit.
+            self.refusals += u32::from(!self.waits || status.code() != Code::Unavailable);
             return (lease.is_over(Duration::ZERO).await && self.refusals <= MAX_REFUSALS)
                 .then_some(Duration::ZERO);
         }
@@ -200,8 +213,10 @@ impl<C: Connect> Responses<C> {
         poll: impl FnOnce(&mut Body) -> Poll<Option<Result<T>>>,
     ) -> Poll<Option<Result<T>>> {
         let polled = poll(&mut self.body);
-        if let Poll::Ready(Some(Err(status))) = &polled {
-            self.lease.has_failed = Outlier::is_failure(status);
+        match &polled {
+            Poll::Ready(Some(Err(status))) => self.lease.has_failed = Outlier::is_failure(status),
+            Poll::Ready(_) => self.lease.waiting = (None, None),
+            Poll::Pending => {}
         }
         polled
     }

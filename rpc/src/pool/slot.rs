@@ -239,6 +239,16 @@ impl<K: Clone> Slot<K> {
         }
     }
 
+    /// Returns the beginning of an attempt that follows no failure and no silence. It is `now` if the attempt is still due.
+    pub(super) fn first_attempt_since(&self, now: Instant) -> Option<Instant> {
+        match self.state {
+            _ if self.failures > 0 || self.silent_until.is_some() => None,
+            State::Idle => Some(now),
+            State::Dialling { since } => Some(since),
+            _ => None,
+        }
+    }
+
     /// Returns whether a connection is open or being opened.
     pub(super) const fn is_live(&self) -> bool {
         matches!(self.state, State::Open { .. } | State::Dialling { .. })

@@ -104,6 +104,8 @@ enum Acquired<C: Connect> {
     Lease(Lease<C>),
     /// The call must wait for an attempt to connect.
     Connecting,
+    /// The open connections are avoided, and the call waits until this time for a better one.
+    Expecting(Instant),
     /// The call must wait for the lookup of the name.
     LookingUp,
 }
@@ -171,7 +173,9 @@ impl<C: Connect> Target<C> {
             }
             let acquired = self.acquire(has_waited);
             let retry_at = (wait != Wait::No).then(|| self.hurry()).flatten();
+            let mut expected = None;
             match acquired {
+                Ok(Acquired::Expecting(until)) => expected = Some(until),
                 Ok(Acquired::Lease(lease)) => return Ok(lease),
                 Ok(Acquired::Connecting) => has_waited = true,
                 Ok(Acquired::LookingUp) => {}
@@ -181,7 +185,9 @@ impl<C: Connect> Target<C> {
                 Err(status) => return Err(status),
             }
             let changed = async {
-                if let Some(at) = retry_at.filter(|_| wait == Wait::Yes) {
+                if let Some(until) = expected {
+                    let _ = timeout_at(until, changed).await;
+                } else if let Some(at) = retry_at.filter(|_| wait == Wait::Yes) {
                     if timeout_at(at.max(earliest), changed).await.is_err() {
                         (has_waited, earliest) = (false, Instant::now() + Wait::PAUSE);
                     }
@@ -331,6 +337,10 @@ impl<C: Connect> Target<C> {
         }
     }
 
+    pub(super) const fn is_balanced(&self) -> bool {
+        matches!(self.addressing, Addressing::Named(_))
+    }
+
     /// Returns the first entry of each address.
     pub(super) fn entries(&self) -> Vec<Arc<Entry<C>>> {
         match &self.addressing {
@@ -375,7 +385,9 @@ impl<C: Connect> Target<C> {
         let mut addresses = lock(addresses);
         let now = Instant::now();
         let (chosen, all_open) = choose(&addresses.entries, now);
-        let chosen = chosen.map(Arc::clone);
+        let chosen = chosen
+            .filter(|it| all_open || expected(it, &addresses.entries, now).is_none())
+            .map(Arc::clone);
         let is_due = addresses
             .last_lookup
             .is_none_or(|at| now >= at + REFRESH_INTERVAL);
@@ -389,7 +401,7 @@ impl<C: Connect> Target<C> {
     }
 
     /// Returns the connection to a healthy member that the earlier attempts of a call have not used.
-    pub(super) fn untried(&self, Tried(tried): &Tried) -> Option<Lease<C>> {
+    pub(super) fn untried(&self, tried: &Tried) -> Option<Lease<C>> {
         let tried = Some(lock(tried).clone()).filter(|it| !it.is_empty())?;
         let (mut entries, now) = (self.entries(), Instant::now());
         entries.retain(|it| {
@@ -403,7 +415,19 @@ impl<C: Connect> Target<C> {
             Addressing::Single(entry) => (vec![Arc::clone(entry)], false),
             Addressing::Named(addresses) => self.addresses(addresses, has_waited)?,
         };
-        let (mut waits, mut refusal) = (false, None);
+        let now = Instant::now();
+        if entries.len() > 1
+            && let (Some(best), _) = choose(&entries, now)
+        {
+            if let Some(until) = expected(best, &entries, now) {
+                self.dial_missing(&entries);
+                return Ok(Acquired::Expecting(until));
+            }
+            if let Some(lease) = best.try_acquire() {
+                return Ok(Acquired::Lease(lease));
+            }
+        }
+        let (mut waits, mut refusal) = (false, None::<Status>);
         for entry in &entries {
             match entry.acquire(has_waited) {
                 Answer::Call(lease) => return Ok(Acquired::Lease(lease)),
@@ -412,8 +436,13 @@ impl<C: Connect> Target<C> {
                     Ok(()) => waits = true,
                     Err(status) => refusal = Some(status),
                 },
+                // A group is only unavailable while one member may return, whatever the others say about this client.
                 Answer::Refuse(status) => {
-                    refusal.get_or_insert(status);
+                    if refusal.as_ref().is_none_or(|it| {
+                        it.code() != Code::Unavailable && status.code() == Code::Unavailable
+                    }) {
+                        refusal = Some(status);
+                    }
                 }
             }
         }
@@ -433,7 +462,7 @@ impl<C: Connect> Target<C> {
             }
             Err(status) => {
                 // The refusal is recorded, so that calls that wait for another address do not request this connection again immediately.
-                entry.dialled(attempt, Err(status.clone()));
+                entry.dialled(attempt, Err(status.clone()), None);
                 Err(status)
             }
         }
@@ -610,6 +639,17 @@ impl<C: Connect> Target<C> {
         )
         .with_not_accepted()
     }
+}
+
+/// Returns the time until which a call waits for another member, because the best open connection is not ready.
+fn expected<C: Connect>(
+    best: &Entry<C>,
+    entries: &[Arc<Entry<C>>],
+    now: Instant,
+) -> Option<Instant> {
+    best.load(now)
+        .filter(|(is_avoided, _)| *is_avoided && entries.len() > 1)?;
+    entries.iter().filter_map(|it| it.expected_until(now)).max()
 }
 
 fn no_members() -> Status {

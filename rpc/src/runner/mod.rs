@@ -78,6 +78,8 @@ mod migration;
 mod mode;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod service_runner;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+mod sockets;
 
 #[cfg(feature = "config")]
 pub use config::{
@@ -95,3 +97,7 @@ pub use mode::{Mode, Transport};
 pub(crate) use service_runner::Gates;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use service_runner::{Running, ServiceRunner};
+#[cfg(feature = "iroh")]
+pub(crate) use sockets::UdpPort;
+#[cfg(feature = "grpc")]
+pub(crate) use sockets::listen;

@@ -1,15 +1,21 @@
-//! [`ServiceRunner`]: serves a router on one or both transports, behind a [`Gate`] on each.
+//! [`ServiceRunner`]: serves a router on one or both transports, behind a [`Gate`] on each. Every server of `serve`, of a configuration
+//! file and of a node starts and stops here.
 
 #[cfg(feature = "grpc")]
 use std::net::SocketAddr;
 use std::{fmt, time::Duration};
 
+#[cfg(feature = "grpc")]
+use super::sockets::TcpPort;
+#[cfg(feature = "iroh")]
+use super::sockets::{IrohHandle, UdpPort};
 use super::{Gate, Migration, MigrationStrategy, Mode, Transport};
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcHandle, GrpcServer, Listener};
 #[cfg(feature = "iroh")]
-use crate::transport::iroh::{Endpoint, IrohPeer, IrohServer, ServerHandle};
+use crate::transport::iroh::{Endpoint, IrohPeer, IrohServer, NetworkConfig};
 use crate::{
+    peers::{ConnectedPeers, Session},
     server::Router,
     status::{Result, Status},
 };
@@ -42,26 +48,33 @@ use crate::{
 /// # }
 /// ```
 pub struct ServiceRunner {
-    router: Router,
-    mode: Mode,
-    migration: Migration,
+    pub(crate) gates: Gates,
     #[cfg(feature = "iroh")]
-    iroh: Option<Begin<ServerHandle>>,
+    iroh: Option<Begin<IrohHandle>>,
     #[cfg(feature = "grpc")]
-    grpc: Option<Begin<GrpcHandle>>,
+    grpc: Option<Begin<(GrpcHandle, HasTls)>>,
 }
 
 /// Starts a server for the given router.
 type Begin<Handle> = Box<dyn FnOnce(Router) -> Handle + Send>;
 
+#[cfg(feature = "grpc")]
+type HasTls = bool;
+
 impl ServiceRunner {
     /// Creates a runner for `router` in this mode.
     #[must_use]
-    pub fn new(router: Router, mode: Mode) -> Self {
+    pub fn new(mut router: Router, mode: Mode) -> Self {
+        router.identity.get_or_insert_default();
+        let peers = router.peers.get_or_insert_default().clone();
         Self {
-            router,
-            mode,
-            migration: Migration::default(),
+            gates: Gates {
+                router,
+                peers,
+                mode,
+                migration: Migration::default(),
+                is_enforced: true,
+            },
             #[cfg(feature = "iroh")]
             iroh: None,
             #[cfg(feature = "grpc")]
@@ -72,7 +85,20 @@ impl ServiceRunner {
     /// Sets the migration, which may be shared with other runners and clients. By default, both transports carry all services.
     #[must_use]
     pub fn migration(mut self, migration: Migration) -> Self {
-        self.migration = migration;
+        self.gates.migration = migration;
+        self
+    }
+
+    /// Runs `hook` for each new connection, like [`Serve::admit`](crate::setup::Serve::admit).
+    #[must_use]
+    pub fn admit<F>(
+        mut self,
+        hook: impl FnOnce(Session) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<()>> + Send,
+    {
+        self.gates.router.add_admission(hook);
         self
     }
 
@@ -82,11 +108,21 @@ impl ServiceRunner {
     #[cfg(feature = "iroh")]
     #[must_use]
     pub fn iroh(
-        mut self,
+        self,
         endpoint: Endpoint,
         server: impl FnOnce(Router) -> IrohServer + Send + 'static,
     ) -> Self {
-        self.iroh = Some(Box::new(|router| server(router).spawn(endpoint)));
+        self.iroh_on(UdpPort::Endpoint(endpoint), None, server)
+    }
+
+    #[cfg(feature = "iroh")]
+    pub(crate) fn iroh_on(
+        mut self,
+        port: UdpPort,
+        network: Option<NetworkConfig>,
+        server: impl FnOnce(Router) -> IrohServer + Send + 'static,
+    ) -> Self {
+        self.iroh = Some(Box::new(|router| port.serve(server(router), network)));
         self
     }
 
@@ -95,11 +131,24 @@ impl ServiceRunner {
     #[cfg(feature = "grpc")]
     #[must_use]
     pub fn grpc(
-        mut self,
+        self,
         listener: impl Listener,
         server: impl FnOnce(Router) -> GrpcServer + Send + 'static,
     ) -> Self {
-        self.grpc = Some(Box::new(|router| server(router).spawn(listener)));
+        self.grpc_on(Box::new(|server| server.spawn(listener)), server)
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(crate) fn grpc_on(
+        mut self,
+        port: TcpPort,
+        server: impl FnOnce(Router) -> GrpcServer + Send + 'static,
+    ) -> Self {
+        self.grpc = Some(Box::new(|router| {
+            let server = server(router);
+            let has_tls = server.has_tls();
+            (port(server), has_tls)
+        }));
         self
     }
 
@@ -112,20 +161,21 @@ impl ServiceRunner {
     /// # Panics
     /// Panics if called outside of a tokio runtime.
     pub fn start(self) -> Result<Running> {
-        let gates = Gates::new(self.router.clone(), self.mode, self.migration.clone())?;
+        self.gates.check()?;
+        let mode = self.gates.mode;
         for transport in Transport::ALL {
-            if self.mode.serves(transport) && !self.knows(transport) {
+            if mode.serves(transport) && !self.knows(transport) {
                 let name = transport.name();
                 return Err(Status::invalid_argument(format!(
                     "mode = {:?} includes {transport}, but the runner has no address for it: call `.{name}(..)`, which requires the feature `{name}` of blixard-rpc",
-                    self.mode.name()
+                    mode.name()
                 )));
             }
         }
-        let mode = self.mode;
+        let gates = self.gates;
         tracing::info!(
             mode = mode.name(),
-            services = self.router.services().len(),
+            services = gates.router.services().len(),
             "serving"
         );
         Ok(Running {
@@ -159,9 +209,9 @@ impl ServiceRunner {
 impl fmt::Debug for ServiceRunner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServiceRunner")
-            .field("router", &self.router)
-            .field("mode", &self.mode)
-            .field("migration", &self.migration)
+            .field("router", &self.gates.router)
+            .field("mode", &self.gates.mode)
+            .field("migration", &self.gates.migration)
             .finish_non_exhaustive()
     }
 }
@@ -169,11 +219,11 @@ impl fmt::Debug for ServiceRunner {
 /// Handle of a running [`ServiceRunner`]. Dropping the handle does not stop the servers.
 #[derive(Debug)]
 pub struct Running {
-    gates: Gates,
+    pub(crate) gates: Gates,
     #[cfg(feature = "iroh")]
-    iroh: Option<ServerHandle>,
+    pub(crate) iroh: Option<IrohHandle>,
     #[cfg(feature = "grpc")]
-    grpc: Option<GrpcHandle>,
+    pub(crate) grpc: Option<(GrpcHandle, HasTls)>,
 }
 
 impl Running {
@@ -202,14 +252,20 @@ impl Running {
     #[cfg(feature = "iroh")]
     #[must_use]
     pub fn iroh_peer(&self) -> Option<IrohPeer> {
-        self.iroh.as_ref().map(ServerHandle::peer)
+        self.iroh.as_ref().map(IrohHandle::peer)
     }
 
     /// Returns the local address of the gRPC listener, if gRPC is served on a network address.
     #[cfg(feature = "grpc")]
     #[must_use]
     pub fn grpc_addr(&self) -> Option<SocketAddr> {
-        self.grpc.as_ref().and_then(GrpcHandle::local_addr)
+        self.grpc.as_ref().and_then(|it| it.0.local_addr())
+    }
+
+    /// Returns the connected peers.
+    #[must_use]
+    pub const fn peers(&self) -> &ConnectedPeers {
+        &self.gates.peers
     }
 
     /// Stops both servers at the same time. New calls are rejected. Calls in flight may complete within `grace`, after which all
@@ -217,42 +273,47 @@ impl Running {
     pub async fn shutdown(self, grace: Duration) {
         let iroh = async {
             #[cfg(feature = "iroh")]
-            if let Some(server) = self.iroh {
-                server.shutdown(grace).await;
+            if let Some(iroh) = &self.iroh {
+                iroh.server().drain(grace).await;
             }
         };
         let grpc = async {
             #[cfg(feature = "grpc")]
-            if let Some(server) = self.grpc {
+            if let Some((server, _)) = self.grpc {
                 server.shutdown(grace).await;
             }
         };
         tokio::join!(iroh, grpc);
+        // The endpoint is closed last, because handlers of gRPC calls may use it.
+        #[cfg(feature = "iroh")]
+        if let Some(iroh) = self.iroh {
+            iroh.close().await;
+        }
         tracing::info!("stopped serving");
     }
 }
 
 /// A router, and the migration that its gates enforce.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Gates {
-    router: Router,
+    pub(crate) router: Router,
+    pub(crate) peers: ConnectedPeers,
     mode: Mode,
     migration: Migration,
+    /// `false` for `serve` without a migration, whose calls pass no gate.
+    pub(crate) is_enforced: bool,
 }
 
 impl Gates {
-    pub(crate) fn new(mut router: Router, mode: Mode, migration: Migration) -> Result<Self> {
-        router.identity.get_or_insert_default();
-        check(&migration.current(), &router, mode)?;
-        Ok(Self {
-            router,
-            mode,
-            migration,
-        })
+    pub(crate) fn check(&self) -> Result<()> {
+        check(&self.migration.current(), &self.router, self.mode)
     }
 
     /// Returns the router behind the gate of `transport`.
-    pub(crate) fn router(&self, transport: Transport) -> Router {
+    fn router(&self, transport: Transport) -> Router {
+        if !self.is_enforced {
+            return self.router.clone();
+        }
         let gate = Gate::new(transport, self.migration.clone());
         self.router.clone().layer(gate.for_callers_of(&self.router))
     }

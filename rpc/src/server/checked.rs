@@ -17,7 +17,7 @@ pub(crate) struct Checked<D>(pub(crate) D);
 
 impl<D: Dispatch> Dispatch for Checked<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
-        let check = request.executions.watch();
+        let check = request.attempt.executions.watch();
         let method = request.method.descriptor();
         self.0.dispatch(request).map_err(move |status| {
             // The error of a layer may have the same name as that of the method.

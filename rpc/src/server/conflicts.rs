@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     agreement::{Claimed, Declared, Verdict, Verdicts},
     call::{Request, Response},
-    dispatch::{Dispatch, Layer, as_inner},
+    dispatch::{Dispatch, Layer},
     method::MethodDescriptor,
     observe,
     peers::Session,
@@ -78,5 +78,7 @@ impl<D: Dispatch, T: Clone + Send + Sync + 'static> Dispatch for Providing<D, T>
         self.inner.dispatch(request)
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }

@@ -2,7 +2,9 @@
 
 mod checked;
 mod conflicts;
+mod entrance;
 mod guard;
+
 mod lookup;
 mod question;
 mod requests;

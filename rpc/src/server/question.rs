@@ -22,7 +22,7 @@ pub(super) fn above_layers<'a>(
 ) -> Answer<'a> {
     let (sender, mut questions) = mpsc::channel(1);
     request.set_extension(Bypass(sender));
-    let check = request.executions.watch();
+    let check = request.attempt.executions.watch();
     let mut answer = call(request);
     Box::pin(async move {
         let question = tokio::select! {

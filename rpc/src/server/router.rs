@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 use super::{
     checked::Checked,
     conflicts::{Provide, Tolerate},
+    entrance::Foreign,
     lookup::{is_plain, no_such_service, not_a_path, resolve, service_of},
     question::{above_layers, below_layers},
     service::{Server, Service},
@@ -88,7 +89,7 @@ impl Router {
     ) -> Self {
         // The dispatch may create a server for each call, which would compare the schemas each time.
         let dispatch = Provide(Arc::<Verdicts>::default()).layer(dispatch);
-        self.add_channel(descriptor, Channel::new(Checked(dispatch)))
+        self.add_channel(descriptor, Channel::new(Foreign(Checked(dispatch))))
     }
 
     #[track_caller]
@@ -118,7 +119,7 @@ impl Router {
     pub(crate) fn add_by_name(mut self, name: &'static str, channel: Channel) -> Self {
         self.assert_free(name);
         let by_path = Arc::make_mut(self.services.by_path.get_or_insert_default());
-        by_path.named.insert(name, channel);
+        by_path.named.insert(name, Channel::new(Foreign(channel)));
         self.rebuild()
     }
 
@@ -159,7 +160,7 @@ impl Router {
     pub fn fallback(mut self, dispatch: impl Dispatch) -> Self {
         let by_path = Arc::make_mut(self.services.by_path.get_or_insert_default());
         by_path.forwards = !matches!(dispatch.channel_state(), ChannelState::Unknown);
-        by_path.fallback = Some(Channel::new(Checked(dispatch)));
+        by_path.fallback = Some(Channel::new(Foreign(Checked(dispatch))));
         self.rebuild()
     }
 
@@ -214,6 +215,16 @@ impl Router {
             Some(add) => add(self),
             None => self,
         }
+    }
+
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn add_admission<F>(
+        &mut self,
+        hook: impl FnOnce(Session) -> F + Clone + Send + Sync + 'static,
+    ) where
+        F: Future<Output = Result<()>> + Send,
+    {
+        self.admit = Some(Hook::after(self.admit.take(), "hook `admit`", hook));
     }
 
     /// Creates the session of a new connection, and the router that passes it to the handlers.

@@ -96,7 +96,7 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
             if request.claimed == Claimed::Other {
                 conflicts::check(self.verdicts.get_or_init(Arc::default), &request, method)?;
             }
-            request.executions.count();
+            request.attempt.executions.count();
             let call = Call::new(request, method, Self::takes_context(method));
             Ok((
                 method,

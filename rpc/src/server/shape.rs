@@ -5,18 +5,23 @@
 use std::{
     marker::PhantomData,
     mem,
-    pin::Pin,
+    pin::{Pin, pin},
+    sync::Arc,
     task::{Context as TaskContext, Poll, ready},
 };
 
 use bytes::Bytes;
 
-use super::{requests::Requests, subscription::Subscription};
+use super::{
+    entrance::{due, enter},
+    requests::Requests,
+    subscription::Subscription,
+};
 use crate::{
     agreement::mark_compared,
     call::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
-        Method, Request, Response, Side, Streaming, catch, check_metadata,
+        Method, Request, Response, Side, Streaming, Ticket, catch, check_metadata,
     },
     dispatch::BoxFuture,
     metadata::Metadata,
@@ -62,7 +67,7 @@ impl Call {
                 takes_context.then(|| Context::of(&mut request)),
                 request.sizes,
             ),
-            side: Side::of_handler(request.has_own_deadline),
+            side: Side::of_handler(request.attempt.has_own_deadline),
             body: request.body,
             codec: request.codec,
             deadline: request.deadline,
@@ -112,6 +117,7 @@ impl Call {
                 Some(message) => self.decode(message)?,
                 None => self.read_one().await?,
             };
+            enter(self.extensions())?;
             let response = handler(request).await;
             self.answer(response)
         }
@@ -137,6 +143,7 @@ impl Call {
     {
         Box::pin(async move {
             let request = self.read_one().await?;
+            enter(self.extensions())?;
             let responses = handler(request).await;
             self.answer_stream(responses)
         })
@@ -161,6 +168,7 @@ impl Call {
     {
         Box::pin(async move {
             let requests = self.read_stream();
+            enter(self.extensions())?;
             let response = handler(requests).await;
             self.answer(response)
         })
@@ -185,6 +193,7 @@ impl Call {
     {
         Box::pin(async move {
             let requests = self.read_stream();
+            enter(self.extensions())?;
             let responses = handler(requests).await;
             self.answer_stream(responses)
         })
@@ -201,10 +210,15 @@ impl Call {
         Fut: Future<Output = ()> + Send,
     {
         async move {
+            let ticket = self.extensions().get::<Arc<Ticket>>().cloned();
+            let order = due(ticket.as_deref()).await;
             let request = self.read_one().await?;
-            handler(request).await;
+            // The call may have waited for its turn, and its caller has left.
+            self.expiry()?;
+            enter(self.extensions())?;
+            Ticket::pass_after_start(ticket, pin!(handler(request))).await;
             // The empty message is the encoding of `google.protobuf.Empty`. Only gRPC sends it.
-            self.finish(Bytes::new())
+            order.and(self.finish(Bytes::new()))
         }
     }
 
@@ -233,6 +247,14 @@ impl Call {
         ))
     }
 
+    #[inline]
+    fn extensions(&self) -> &Extensions {
+        self.context
+            .0
+            .as_ref()
+            .map_or(&self.extensions, Context::extensions)
+    }
+
     /// Reads a request that must consist of exactly one message.
     async fn read_one<Q: Send + 'static>(&mut self) -> Result<Q> {
         let path = self.method.path;
@@ -246,7 +268,7 @@ impl Call {
             extra?;
             return Err(wrong_number(path, "more than one message"));
         }
-        // Small one-way calls keep their order only while they do not wait.
+        // The small one-way calls of clients without a `Line` keep their order only while they do not wait.
         if is_stream && (!self.method.oneway || message.len() > crate::wire::limits::MAX_HEAD_BYTES)
         {
             wake_worker().await;
@@ -302,13 +324,12 @@ impl Call {
         let stream =
             responses.map_err(|error| self.context.fail(self.method, Status::of_error(error)))?;
         let metadata = self.context.headers(self.method)?;
-        let (shutdown, transport) = match &self.context.0 {
-            _ if !stream.ends_at_shutdown() => (None, None),
-            Some(context) => (context.extension(), context.extension()),
-            None => (self.extensions.get(), self.extensions.get()),
-        };
+        let shutdown = self
+            .extensions()
+            .get()
+            .filter(|_| stream.ends_at_shutdown());
         let body = Body::stream(Responses {
-            subscription: shutdown.map(|it| Subscription::new(it, transport)),
+            subscription: shutdown.map(|it| Subscription::new(it, self.extensions().get())),
             stream: Encoded::new(
                 stream,
                 Coding::of_responses(self.method),

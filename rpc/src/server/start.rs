@@ -27,6 +27,15 @@ impl HandlerFuture {
         )
     }
 
+    /// Puts a future around the call.
+    pub(crate) fn wrap<F: Future<Output = Result<Response>> + Send + 'static>(
+        self,
+        wrap: impl FnOnce(Self) -> F,
+    ) -> Self {
+        let sizes = self.1;
+        Self(Some(Box::pin(wrap(self))), sizes)
+    }
+
     /// Polls the call for the first time. Many handlers never wait. A handler that waits becomes a task, which polls it again immediately and
     /// registers its own waker. A wake-up before that poll can therefore be ignored.
     pub(crate) fn start(mut self) -> Started {

@@ -30,11 +30,7 @@ pub(super) enum Identity {
 impl Identity {
     pub(super) fn key(&self) -> Result<SecretKey> {
         match self {
-            #[cfg(feature = "testing")]
-            Self::New if crate::platform::simulated::Process::current().is_some() => Ok(
-                SecretKey::from_bytes(&[0; 32].map(|_| crate::platform::random_u64() as u8)),
-            ),
-            Self::New => Ok(SecretKey::generate()),
+            Self::New => Ok(crate::platform::key_file::generate()),
             Self::File(path) => load_or_create_key(path),
             Self::Key(key) => Ok(SecretKey::clone(key)),
         }

@@ -1,6 +1,4 @@
-//! The part of [`serve`](super::serve()) that uses iroh: its settings, and its start.
-
-use std::time::Duration;
+//! The part of [`serve`](super::serve()) that uses iroh: its settings, its sockets, and the calls of the server.
 
 use tokio_util::sync::CancellationToken;
 
@@ -11,9 +9,10 @@ use super::{
 };
 use crate::{
     call::Request,
-    dispatch::{BoxFuture, Channel},
+    dispatch::Channel,
     middleware::{Next, from_fn},
     platform::bound_sockets,
+    runner::{ServiceRunner, UdpPort},
     server::Router,
     status::{Result, Status},
     transport::{
@@ -27,20 +26,51 @@ use crate::{
 
 #[cfg(feature = "testing")]
 use crate::{
-    platform::{
-        simulated::{Process, Protocol},
-        spawn,
-    },
+    platform::simulated::Process,
     transport::iroh::{EndpointAddr, SimulatedConnector},
 };
 
-/// A server that has started.
-pub(super) struct Started {
-    pub(super) server: IrohServer,
-    pub(super) local: LocalServer,
-    pub(super) listening: Listening,
-    /// Closes the endpoint, after the server has drained.
-    pub(super) close: BoxFuture<'static, ()>,
+/// The open sockets of a server, with its key.
+pub(super) struct Opened {
+    key: EndpointId,
+    pub(super) dialler: Dialler,
+    listening: Listening,
+}
+
+impl Opened {
+    /// Waits for the relays of a server that has started. Its calls to itself go to `router`.
+    pub(super) async fn ready(
+        self,
+        router: &Router,
+        server: &IrohServer,
+        stop: &CancellationToken,
+    ) -> (LocalServer, Listening) {
+        let Self {
+            key,
+            dialler,
+            listening,
+        } = self;
+        #[allow(irrefutable_let_patterns, reason = "only tests have a second variant")]
+        if let Listening::Endpoint(endpoint, network) = &listening {
+            // Clients with a direct path can call in the meantime.
+            network.join_relays(endpoint).await;
+            tracing::info!(udp = ?bound_sockets(endpoint), "serving iroh");
+        }
+        let services = in_memory(
+            router.clone().with_shutdown(server.shutdown_signal()),
+            stop.clone(),
+        );
+        (
+            LocalServer {
+                key,
+                services,
+                connect_to_self,
+                connect_to_peer: dialler.clone().into_pool(),
+                dialler,
+            },
+            listening,
+        )
+    }
 }
 
 /// The sockets of a server.
@@ -95,30 +125,20 @@ impl OverIroh {
         self.address.is_none() && self.endpoint.is_none()
     }
 
-    /// Starts the server. Other peers call `gated`, and the server itself calls `router`.
-    pub(super) async fn start(
-        mut self,
-        router: &Router,
-        gated: Router,
-        stop: &CancellationToken,
-    ) -> Result<Started> {
-        let local = |key: EndpointId, server: &IrohServer, dialler: Dialler| {
-            // A part of the key, with which clients of gRPC cannot dial the server.
-            router
-                .identity
-                .iter()
-                .for_each(|it| it.set(&key.to_string()[..20]));
-            LocalServer {
-                key,
-                services: in_memory(
-                    router.clone().with_shutdown(server.shutdown_signal()),
-                    stop.clone(),
-                ),
-                connect_to_self,
-                connect_to_peer: dialler.clone().into_pool(),
-                dialler,
-            }
-        };
+    /// Opens the sockets, and passes them to the runner.
+    pub(super) async fn add_to(mut self, runner: ServiceRunner) -> Result<(ServiceRunner, Opened)> {
+        let (port, network, opened) = self.open_port().await?;
+        // A part of the key, with which clients of gRPC cannot dial the server.
+        runner
+            .gates
+            .router
+            .identity
+            .iter()
+            .for_each(|it| it.set(&opened.key.to_string()[..20]));
+        Ok((runner.iroh_on(port, network, self.server), opened))
+    }
+
+    async fn open_port(&mut self) -> Result<(UdpPort, Option<NetworkConfig>, Opened)> {
         #[cfg(feature = "testing")]
         if let Some(process) = Process::current().filter(|_| self.endpoint.is_none()) {
             let key = self.identity.key()?.public();
@@ -126,29 +146,28 @@ impl OverIroh {
                 Sockets::Port(port) => port,
                 Sockets::Address(address) => address.port(),
             };
-            let port = process
-                .listen(Protocol::Quic, port, *key.as_bytes())
+            let (port, address) = UdpPort::simulated(&process, key, port)
                 .map_err(|it| Status::unavailable(it.to_string()))?;
             let liveness = self
                 .network
                 .as_ref()
                 .and_then(|it| it.liveness)
                 .unwrap_or_default();
-            let listening = Listening::Simulated(EndpointAddr::new(key).with_ip_addr(port.address));
-            let server = (self.server)(gated).or_network(self.network);
-            let accepting = spawn(server.clone().accept_simulated(port));
-            let connector = SimulatedConnector {
+            let dialler = Dialler::Simulated(SimulatedConnector {
                 process,
                 key,
                 liveness,
                 offer: None,
-            };
-            return Ok(Started {
-                local: local(key, &server, Dialler::Simulated(connector)),
-                server,
-                listening,
-                close: Box::pin(async { drop(accepting.await) }),
             });
+            return Ok((
+                port,
+                self.network.clone(),
+                Opened {
+                    key,
+                    dialler,
+                    listening: Listening::Simulated(address),
+                },
+            ));
         }
         let is_existing = self.endpoint.is_some();
         let network = self.reach.iter().cloned().fold(
@@ -160,21 +179,19 @@ impl OverIroh {
         self.lookups.add_to(&endpoint)?;
         // An existing endpoint may have QUIC settings of its own.
         let known = (!is_existing || self.network.is_some()).then(|| network.clone());
-        let server = (self.server)(gated).spawn_with(Endpoint::clone(&endpoint), known.clone());
-        // Clients with a direct path can call in the meantime.
-        network.join_relays(&endpoint).await;
-        tracing::info!(udp = ?bound_sockets(&endpoint), "serving iroh");
-        let connector = IrohConnector::with_handle(handle.clone());
-        let connector = known.into_iter().fold(connector, IrohConnector::network);
-        Ok(Started {
-            local: local(endpoint.id(), server.server(), Dialler::Iroh(connector)),
-            server: server.server().clone(),
-            listening: Listening::Endpoint(endpoint, network),
-            close: Box::pin(async {
-                server.shutdown(Duration::ZERO).await;
-                drop(handle);
-            }),
-        })
+        let connector = known
+            .clone()
+            .into_iter()
+            .fold(IrohConnector::with_handle(handle), IrohConnector::network);
+        Ok((
+            UdpPort::Endpoint(endpoint.clone()),
+            known,
+            Opened {
+                key: endpoint.id(),
+                dialler: Dialler::Iroh(connector),
+                listening: Listening::Endpoint(endpoint, network),
+            },
+        ))
     }
 
     async fn open(&mut self, network: &NetworkConfig) -> Result<EndpointHandle> {

@@ -13,18 +13,16 @@ use super::address::resolve;
 use super::serving::Serving;
 #[cfg(feature = "iroh")]
 use super::{endpoint::Identity, over_iroh::OverIroh};
-#[cfg(feature = "grpc")]
-use crate::transport::grpc::{self, GrpcHandle, GrpcServer};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{
     Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
 };
 use crate::{
-    call::{GRACE, Hook},
+    call::GRACE,
     dispatch::BoxFuture,
     middleware::Authorizer,
     peers::Session,
-    runner::{Gates, Migration, Mode, Transport},
+    runner::{Migration, Mode, ServiceRunner},
     server::Router,
     status::{Result, Status},
 };
@@ -32,6 +30,8 @@ use crate::{
     platform::{Signals, spawn},
     size_limits::SizeLimits,
 };
+#[cfg(feature = "grpc")]
+use crate::{runner::listen, transport::grpc::GrpcServer};
 
 /// Serves a generated server or a [`Router`] over iroh, over gRPC, or over both.
 ///
@@ -123,7 +123,7 @@ impl Serve {
     where
         F: Future<Output = Result<()>> + Send,
     {
-        self.router.admit = Some(Hook::after(self.router.admit, "hook `admit`", hook));
+        self.router.add_admission(hook);
         self
     }
 
@@ -191,86 +191,77 @@ impl Serve {
         if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
             self.router = self.router.partial_reflection();
         }
-        let peers = self.router.peers.get_or_insert_default().clone();
+
         self.router.identity = Some(Default::default());
         #[cfg(feature = "iroh")]
         if let Some(network) = &self.iroh.network {
             self.router.max_silence = self.router.max_silence.or_else(|| network.max_silence());
         }
         let mode = self.mode()?;
-        let gates = self
-            .migration
-            .map(|it| Gates::new(self.router.clone(), mode, it));
-        let gates = gates.transpose()?;
-        let gated = |transport| match &gates {
-            Some(gates) => gates.router(transport),
-            None => self.router.clone(),
-        };
-        // All that can fail comes before the first server starts.
+        let mut runner = ServiceRunner::new(self.router, mode)
+            .migration(self.migration.clone().unwrap_or_default());
+        runner.gates.is_enforced = self.migration.is_some();
+        runner.gates.check()?;
         #[cfg(feature = "grpc")]
-        let grpc = match self.grpc {
-            Some((address, server)) => {
-                let listener = listen(resolve(&address)?).await.map_err(|error| {
-                    Status::unavailable(format!("cannot open a TCP socket for gRPC: {error}"))
-                })?;
-                Some((listener, server(gated(Transport::Grpc))))
-            }
-            None => None,
-        };
-        let stop = CancellationToken::new();
+        if let Some((address, server)) = self.grpc {
+            let port = listen(resolve(&address)?).await.map_err(|error| {
+                Status::unavailable(format!("cannot open a TCP socket for gRPC: {error}"))
+            })?;
+            runner = runner.grpc_on(port, server);
+        }
         #[cfg(all(feature = "iroh", feature = "grpc"))]
-        let warning = grpc
-            .as_ref()
-            .filter(|_| self.has_iroh && self.iroh.is_on_all_addresses())
-            .and_then(|(listener, server)| iroh_warning(listener.0, server));
+        let is_open_to_all = self.has_iroh && self.iroh.is_on_all_addresses();
         #[cfg(feature = "iroh")]
-        let (iroh, local) = if self.has_iroh {
-            let started = self.iroh.start(&self.router, gated(Transport::Iroh), &stop);
-            let it = started.await?;
-            (Some((it.server, it.close)), Some((it.local, it.listening)))
-        } else {
-            (None, None)
-        };
+        let mut opened = None;
+        #[cfg(feature = "iroh")]
+        if self.has_iroh {
+            (runner, opened) = self
+                .iroh
+                .add_to(runner)
+                .await
+                .map(|(runner, it)| (runner, Some(it)))?;
+        }
+        let (running, stop) = (runner.start()?, CancellationToken::new());
         #[cfg(feature = "grpc")]
-        let (grpc, tcp) = grpc
-            .map(|(listener, server)| {
-                let is_tls = server.has_tls();
-                let server = (listener.1)(server);
-                let tcp = server
-                    .local_addr()
-                    .inspect(|tcp| tracing::info!(?tcp, "serving gRPC"));
-                (server, tcp.map(|address| (address, is_tls)))
-            })
-            .unzip();
+        let tcp = running
+            .grpc_addr()
+            .inspect(|tcp| tracing::info!(?tcp, "serving gRPC"))
+            .zip(running.grpc.as_ref().map(|it| it.1));
         #[cfg(all(feature = "iroh", feature = "grpc"))]
-        if let Some(reason) = warning {
+        if let Some(reason) = tcp.filter(|_| is_open_to_all).and_then(iroh_warning) {
             crate::text::warn(&reason);
         }
-        let (stopped, grace) = (stop.clone().cancelled_owned(), self.grace);
+        #[cfg(feature = "iroh")]
+        let dialler = opened.as_ref().map(|it| it.dialler.clone());
+        #[cfg(feature = "iroh")]
+        let opened = opened.zip(running.iroh.as_ref().map(|it| it.server().clone()));
+        let (gates, stopped, grace) = (
+            running.gates.clone(),
+            stop.clone().cancelled_owned(),
+            self.grace,
+        );
         let task = spawn(async move {
             stopped.await;
             tracing::info!(?grace, "shutting down; waiting for calls in flight");
-            let over_grpc = async {
-                #[cfg(feature = "grpc")]
-                if let Some(grpc) = grpc {
-                    grpc.shutdown(grace).await;
-                }
-            };
+            running.shutdown(grace).await;
+            // The dialler has kept the endpoint open, also after the program has dropped its handle of the server.
             #[cfg(feature = "iroh")]
-            if let Some((iroh, close)) = iroh {
-                // The endpoint is closed last, because handlers of gRPC calls may use it.
-                tokio::join!(iroh.drain(grace), over_grpc);
-                return close.await;
-            }
-            over_grpc.await;
+            drop(dialler);
         });
+        // The servers already run, so they must stop if the caller gives up while the relays are joined.
+        let guard = stop.clone().drop_guard();
+        #[cfg(feature = "iroh")]
+        let local = match opened {
+            Some((it, server)) => Some(it.ready(&gates.router, &server, &stop).await),
+            None => None,
+        };
+        guard.disarm();
         Ok(Serving {
             #[cfg(feature = "iroh")]
             local,
             #[cfg(feature = "grpc")]
-            tcp: tcp.flatten(),
+            tcp,
             gates,
-            peers,
             stop,
             task,
         })
@@ -362,36 +353,12 @@ impl Serve {
     }
 }
 
-/// Opens a TCP port. Returns its address, and the function that starts a server on it.
-#[cfg(feature = "grpc")]
-async fn listen(
-    address: std::net::SocketAddr,
-) -> io::Result<(
-    std::net::SocketAddr,
-    Box<dyn FnOnce(GrpcServer) -> GrpcHandle + Send>,
-)> {
-    #[cfg(feature = "testing")]
-    if let Some(process) = crate::platform::simulated::Process::current() {
-        let port = process.listen(
-            crate::platform::simulated::Protocol::Tcp,
-            address.port(),
-            [0; 32],
-        )?;
-        return Ok((port.address, Box::new(|server| server.spawn(port))));
-    }
-    let listener = grpc::bind(address).await?;
-    Ok((
-        listener.local_addr()?,
-        Box::new(|server| server.spawn(listener)),
-    ))
-}
-
 /// Returns a warning if the settings of gRPC suggest that the program wants to restrict its callers.
 #[cfg(all(feature = "iroh", feature = "grpc"))]
-fn iroh_warning(address: std::net::SocketAddr, server: &GrpcServer) -> Option<String> {
+fn iroh_warning((address, has_tls): (std::net::SocketAddr, bool)) -> Option<String> {
     let restriction = if address.ip().is_loopback() {
         "listens only on loopback"
-    } else if server.has_tls() {
+    } else if has_tls {
         "uses TLS"
     } else {
         return None;

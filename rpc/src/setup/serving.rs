@@ -27,8 +27,7 @@ pub struct Serving {
     /// Address of gRPC, and whether it uses TLS.
     #[cfg(feature = "grpc")]
     pub(super) tcp: Option<(SocketAddr, bool)>,
-    pub(super) gates: Option<Gates>,
-    pub(super) peers: ConnectedPeers,
+    pub(super) gates: Gates,
     pub(super) stop: CancellationToken,
     pub(super) task: JoinHandle<()>,
 }
@@ -102,11 +101,13 @@ impl Serving {
     /// Returns `INVALID_ARGUMENT` if the strategy names a service that does not exist or leaves a service without a transport, and
     /// `FAILED_PRECONDITION` if the server has no [`migration`](super::Serve::migration). The current strategy remains in effect then.
     pub fn apply(&self, strategy: MigrationStrategy) -> Result<()> {
-        let gates = self.gates.as_ref().ok_or_else(|| {
-            Status::failed_precondition(
-                "the server has no migration: start it with `.migration(Migration::default())`",
-            )
-        })?;
+        let gates = Some(&self.gates)
+            .filter(|it| it.is_enforced)
+            .ok_or_else(|| {
+                Status::failed_precondition(
+                    "the server has no migration: start it with `.migration(Migration::default())`",
+                )
+            })?;
         gates.apply(strategy)
     }
 
@@ -135,7 +136,7 @@ impl Serving {
     /// Returns the connected peers.
     #[must_use]
     pub fn peers(&self) -> &ConnectedPeers {
-        &self.peers
+        &self.gates.peers
     }
 
     /// Serves until Ctrl-C or SIGTERM, and then shuts down. A second signal ends the wait for calls in flight.

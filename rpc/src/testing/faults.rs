@@ -14,17 +14,14 @@ use std::{
 
 use bytes::Bytes;
 
+use crate::platform::sleep;
 use crate::{
-    call::{Body, BodyStream, Codec, Request, Response},
-    connection::ChannelState,
-    connection::Destination,
-    dispatch::{BoxFuture, Dispatch, Layer},
+    call::{Body, BodyStream, Request, Response},
+    dispatch::{Dispatch, Layer},
     metadata::Metadata,
-    method::{MethodDescriptor, ServiceDescriptor},
     platform::SplitMix64,
     status::{Result, Status},
 };
-use crate::{platform::sleep, size_limits::SizeLimits};
 
 /// A [`Layer`] that injects faults into calls, for tests of software that uses this crate. It works with every transport and router.
 ///
@@ -241,28 +238,8 @@ impl<D: Dispatch> Dispatch for Faulty<D> {
         Ok(response)
     }
 
-    fn size_limits(&self) -> SizeLimits {
-        self.inner.size_limits()
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        self.inner.destination()
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        self.inner.channel_state()
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        self.inner.close_channel()
-    }
-
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
     }
 }
 

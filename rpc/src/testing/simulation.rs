@@ -11,15 +11,15 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, task::AtomicWaker};
 use tokio::{runtime::Builder, task::JoinHandle};
 
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{IrohPeer, SimulatedConnector};
 use crate::{
     platform::{
-        self, Instant, random_u64, seed_thread,
-        simulated::{Network, Process, Route, World},
+        self, Instant, lock, random_u64, seed_thread,
+        simulated::{Blocking, Network, Process, Route, World},
         sleep, timeout,
     },
     status::{OneLine, Result},
@@ -33,7 +33,8 @@ use crate::{
 ///
 /// # Panics
 /// Panics if the test returns an error, if the test or a task of [`spawn`] or [`Host::spawn`] panics, or if the test has
-/// not ended after a simulated day. The seed and the [timeline](Simulation::timeline) are printed first.
+/// not ended after a simulated day. It also panics if a task of `tokio::spawn` may have called through a fault of its host.
+/// The seed and the [timeline](Simulation::timeline) are printed first.
 ///
 /// Also panics inside a tokio runtime: use `#[test]`, not `#[tokio::test]`.
 #[track_caller]
@@ -42,20 +43,23 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
         platform::Handle::try_current().is_err(),
         "a simulation has its own runtime: call `simulate` from `#[test]`, not `#[tokio::test]`"
     );
-    let runtime = Builder::new_current_thread()
+    let (mut builder, driver) = (Builder::new_current_thread(), Arc::<AtomicWaker>::default());
+    let woken = Arc::clone(&driver);
+    let blocking = Blocking::of(&mut builder, move || woken.wake());
+    let runtime = builder
         .enable_time()
         .start_paused(true)
         .build()
         .expect("a runtime without I/O can be built");
     let afterwards = random_u64();
     seed_thread(seed);
-    let world = runtime.block_on(async { World::new() });
+    let world = runtime.block_on(async { World::new(driver) });
     let simulation = Simulation {
         world: Arc::clone(&world),
         seed,
     };
     let process = world.host("test");
-    let entered = process.enter();
+    let entered = process.for_strays().enter();
     let result = catch_unwind(AssertUnwindSafe(|| {
         runtime.block_on(async {
             let mut test = Box::pin(timeout(MAX_TIME, process.run(test(simulation))));
@@ -75,6 +79,21 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
                     "the clock stands still, because a task loops without waiting"
                 );
                 let polled = test.as_mut().poll(cx);
+                let escaped = lock(&world.strays).escaped();
+                if let Some(host) = escaped {
+                    let host = world.process(host);
+                    panic!(
+                        "a task of `tokio::spawn` uses the network, and may escape the faults \
+                         of the host {host:?}: start it with `blixard_rpc::spawn`"
+                    );
+                }
+                if !blocking.run() {
+                    world.host("test").warn(
+                        "work of `spawn_blocking` takes long or waits for a task, \
+                         so the seed does not repeat this run",
+                    );
+                    blocking.release();
+                }
                 world.drive(timer.as_mut(), cx);
                 polled
             })
@@ -88,6 +107,7 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
             world.timeline()
         );
     }
+    blocking.release();
     drop((runtime, entered));
     world.end();
     seed_thread(afterwards);
@@ -99,16 +119,11 @@ pub fn simulate<T>(seed: u64, test: impl AsyncFnOnce(Simulation) -> Result<T>) -
     }
 }
 
-/// Starts a task on the host of the caller, so that it freezes and crashes with that host. Outside of a
-/// simulation, this is `tokio::spawn`.
+/// Same as [`crate::spawn`], and adds the error of a task that returns a `Result<()>` to the timeline.
 #[track_caller]
 pub fn spawn<F: Future<Output: Send> + Send + 'static>(future: F) -> JoinHandle<F::Output> {
-    platform::spawn(AssertUnwindSafe(future).catch_unwind().map(|result| {
+    platform::task::spawn(future.map(|output| {
         let process = Process::current();
-        let output = result.unwrap_or_else(|panic| {
-            process.iter().for_each(|it| it.report_panic());
-            resume_unwind(panic)
-        });
         if let (Some(process), Some(Err(status))) =
             (process, (&output as &dyn Any).downcast_ref::<Result<()>>())
         {
@@ -142,6 +157,7 @@ impl Simulation {
     pub fn partition(&self, one: &Host, other: &Host) {
         self.note(format!("partitions {one} and {other}"));
         self.both_ways(one, other, |it| it.is_blocked = true);
+        self.on_fault(&[one, other]);
     }
 
     /// Drops the packets in one direction.
@@ -149,6 +165,7 @@ impl Simulation {
         self.note(format!("blocks packets from {from} to {to}"));
         self.world
             .route(from.index, to.index, |it| it.is_blocked = true);
+        self.on_fault(&[from, to]);
     }
 
     /// Sets the time that a packet takes between two hosts. Jitter adds up to a quarter.
@@ -209,6 +226,12 @@ impl Simulation {
     #[must_use]
     pub fn timeline(&self) -> String {
         self.world.timeline()
+    }
+
+    fn on_fault(&self, hosts: &[&Host]) {
+        lock(&self.world.strays)
+            .faulty
+            .extend(hosts.iter().map(|it| it.index));
     }
 
     fn both_ways(&self, one: &Host, other: &Host, change: impl Fn(&mut Route)) {
@@ -295,6 +318,7 @@ impl Host {
     pub fn crash(&self) {
         let process = self.process();
         process.note("crashes");
+        self.simulation.on_fault(&[self]);
         process.crash();
         Network::of(&process.world).release(&process);
     }
@@ -310,6 +334,7 @@ impl Host {
     /// Stops the process, like SIGSTOP. QUIC falls silent, while the kernel keeps TCP connections open.
     pub fn freeze(&self) {
         self.process().note("freezes");
+        self.simulation.on_fault(&[self]);
         self.process().set_frozen(true);
     }
 

@@ -7,7 +7,7 @@ use std::{
     mem,
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
 
@@ -17,13 +17,13 @@ use super::oneway::OnewayCalls;
 use crate::{call::check_metadata, connection::Destination};
 use crate::{
     call::{
-        Body, BodyStream, Codec, Extensions, KeepsSending, Lender, Loan, Peer, Request, Response,
-        lend,
+        Body, BodyStream, Codec, Delivery, Extensions, KeepsSending, Lender, Line, Loan, Peer,
+        Request, Response, lend,
     },
     connection::{ChannelState, NetworkPath},
     dispatch::{BoxFuture, Channel, Dispatch},
     metadata::Metadata,
-    method::{MethodDescriptor, ServiceDescriptor},
+    method::{MethodDescriptor, Priority, ServiceDescriptor},
     peers::{ConnectedPeers, Offer, Presence, Session},
     server::Router,
     status::Result,
@@ -50,6 +50,7 @@ pub struct Memory<D> {
 /// One direction of a connection. `AssertUnwindSafe` preserves the auto traits of the release.
 struct Way {
     oneway: Arc<OnewayCalls>,
+    lines: [OnceLock<Line>; Priority::ALL.len()],
     session: Session,
     /// Contains `session`.
     extensions: Extensions,
@@ -165,7 +166,8 @@ impl<D: Dispatch> Memory<D> {
 
     fn direction(inner: Arc<D>, codec: Codec, caller: &Presence) -> Self {
         let mut way = Way {
-            oneway: Arc::default(),
+            oneway: OnewayCalls::new(Destination::default()),
+            lines: Default::default(),
             session: caller.session.clone(),
             extensions: Extensions::new(),
             destination: Destination::default(),
@@ -233,7 +235,12 @@ impl<D: Dispatch> Memory<D> {
             let this = this;
             this.way.receive(&mut request);
             request.sizes = this.inner.size_limits();
-            this.inner.dispatch(request).await
+            let in_line = this.way.lines[usize::from(request.priority.number())]
+                .get_or_init(Line::default)
+                .join();
+            Delivery::on_sent(&request)();
+            request.set_extension(Arc::clone(&in_line.0));
+            in_line.0.in_order(pin!(this.inner.dispatch(request))).await
         };
         self.way.oneway.carry(request, call).await
     }

@@ -11,7 +11,8 @@ use tokio::{
 };
 
 use crate::{
-    call::{Delivery, Request, Response, STALLED_AFTER},
+    call::{Delivery, Request, Response, STALLED_AFTER, Turn},
+    connection::Destination,
     platform::{Handle, timeout},
     status::{Result, Status},
 };
@@ -21,10 +22,20 @@ pub(super) struct OnewayCalls {
     places: Arc<Semaphore>,
     /// Whether the last call has found no place.
     is_stalled: AtomicBool,
+    connection: Destination,
 }
 
 impl OnewayCalls {
-    /// Makes a one-way call. It counts as queued as soon as it has a place.
+    pub(super) fn new(connection: Destination) -> Arc<Self> {
+        Arc::new(Self {
+            places: Arc::new(Semaphore::new(MAX_ONEWAY_IN_FLIGHT)),
+            is_stalled: AtomicBool::new(false),
+            connection,
+        })
+    }
+
+    /// Makes a one-way call. It counts as queued as soon as it has a place. `call` must report when it has
+    /// [sent](Delivery::on_sent) the request.
     pub(super) async fn carry<F>(
         self: &Arc<Self>,
         request: Request,
@@ -35,13 +46,22 @@ impl OnewayCalls {
     {
         let calls = Arc::clone(self);
         let call = |request: Request| async move {
-            let _place = calls.place(request.method.path()).await?;
+            let turn = Delivery::turn(&request, &calls.connection);
+            // Later calls, which wait for this one, may hold all places. It had a place on its previous connection.
+            let _place = if turn.as_ref().is_some_and(Turn::is_repeated) {
+                None
+            } else {
+                Some(calls.place(request.method.path()).await?)
+            };
             if let Ok(runtime) = Handle::try_current() {
                 Delivery::queued(&request, runtime);
                 // The caller leaves the call to a task before a handler in memory begins.
                 yield_now().await;
             }
-            call(request).await
+            match turn {
+                Some(turn) => turn.run(request, call).await,
+                None => call(request).await,
+            }
         };
         if Delivery::is_unclaimed(&request) {
             Delivery::carry(request, call).await
@@ -68,15 +88,6 @@ impl OnewayCalls {
             ))
             .with_not_accepted()
         })
-    }
-}
-
-impl Default for OnewayCalls {
-    fn default() -> Self {
-        Self {
-            places: Arc::new(Semaphore::new(MAX_ONEWAY_IN_FLIGHT)),
-            is_stalled: AtomicBool::new(false),
-        }
     }
 }
 

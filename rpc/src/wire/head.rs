@@ -56,6 +56,15 @@ pub struct RequestHead<'a> {
     pub metadata: Metadata,
 }
 
+/// The fields of a request that the released [`RequestHead`] lacks.
+#[derive(Default)]
+pub(crate) struct Extras<'a> {
+    /// The client's claim about its types.
+    pub(crate) claim: &'a [u8],
+    /// The number of a one-way call among those of its connection and priority.
+    pub(crate) order: Option<u64>,
+}
+
 impl<'a> RequestHead<'a> {
     const WHAT: &'static str = "request head";
 
@@ -93,7 +102,7 @@ impl<'a> RequestHead<'a> {
 
     #[inline(always)]
     pub(crate) fn decode_within(bytes: &'a [u8], sizes: SizeLimits) -> Result<Self, WireError> {
-        Self::decode_with_claim(bytes, sizes, &mut &[][..])
+        Self::decode_with(bytes, sizes, &mut Extras::default())
     }
 
     /// Appends the client's claim about its types to an encoded head.
@@ -101,12 +110,17 @@ impl<'a> RequestHead<'a> {
         put_bytes(out, 6, claim);
     }
 
-    /// Decodes a head, and stores the client's claim if the head has one.
+    /// Appends the number of a one-way call to an encoded head.
+    pub(crate) fn put_order(number: u64, out: &mut BytesMut) {
+        put_varint(out, 7, number);
+    }
+
+    /// Decodes a head, and stores its further fields in `extras`.
     #[inline(always)]
-    pub(crate) fn decode_with_claim(
+    pub(crate) fn decode_with(
         mut bytes: &'a [u8],
         sizes: SizeLimits,
-        claim: &mut &'a [u8],
+        extras: &mut Extras<'a>,
     ) -> Result<Self, WireError> {
         // Separate variables stay in registers.
         let (mut method, mut timeout) = (MethodRef::Path(""), None);
@@ -137,7 +151,8 @@ impl<'a> RequestHead<'a> {
                         number.map_err(|_| WireError::Malformed("method number"))?,
                     );
                 }
-                (6, Value::Bytes(bytes)) => *claim = bytes,
+                (6, Value::Bytes(bytes)) => extras.claim = bytes,
+                (7, Value::Varint(number)) => extras.order = Some(number),
                 _ => {}
             }
         }

@@ -51,6 +51,7 @@ pub use frame::{FrameType, Header, RequestId};
 pub(crate) use growth::append_part;
 #[cfg(feature = "grpc")]
 pub(crate) use growth::next_capacity;
+pub(crate) use head::Extras;
 pub use head::{MethodRef, RequestHead, ResponseHead, StatusHead};
 pub use hello::{Hello, method_number, numbered_method};
 pub use lane::{put_call, split_call};

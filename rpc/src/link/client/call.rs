@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     agreement::{Claim, Claimed},
-    call::{Body, Codec, Delivery, Request, Response, Unsent},
+    call::{Body, Codec, Delivery, Origin, Request, Response, Turn, Unsent},
     connection::ChannelState,
     connection::Destination,
     dispatch::{BoxFuture, Dispatch},
@@ -46,7 +46,7 @@ use crate::{
 
 impl<L: Link> Dispatch for Connection<L> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        let refused = request.executions.send();
+        let refused = request.attempt.executions.send();
         Call {
             connection: self,
             sizes: request.sizes,
@@ -192,6 +192,15 @@ impl<'a, L: Link> Call<'a, L> {
             self.phase = Phase::OnStream(carry(self.connection.clone(), request));
             return Ok(());
         }
+        if let Some(turn) = self
+            .request
+            .as_ref()
+            .and_then(|it| Delivery::turn(it, &state.lifecycle.destination))
+            && let Some(request) = self.request.take()
+        {
+            self.phase = Phase::OnStream(in_turn(self.connection, turn, request));
+            return Ok(());
+        }
         if let Some(request) = self.request.take_if(|it| compression::is_wanted(it)) {
             self.phase = Phase::OnStream(compressed(self.connection, request));
             return Ok(());
@@ -218,7 +227,7 @@ impl<'a, L: Link> Call<'a, L> {
             check(request.sizes)?;
             // More metadata than the server has announced would close the connection.
             let Some(of_server) = state.server_sizes.get() else {
-                self.phase = blocked(&request.unsent, async {
+                self.phase = blocked(&request.attempt.unsent, async {
                     state.wait_for_sizes().await;
                     Ok(None)
                 });
@@ -230,7 +239,7 @@ impl<'a, L: Link> Call<'a, L> {
             && let Some(method) = request.method.descriptor()
         {
             let Some(services) = state.services() else {
-                self.phase = blocked(&request.unsent, async {
+                self.phase = blocked(&request.attempt.unsent, async {
                     state.wait_for_hello().await.map(|()| None)
                 });
                 return Ok(());
@@ -250,8 +259,8 @@ impl<'a, L: Link> Call<'a, L> {
             self.permit = Permit::try_acquire(state, request.priority, may_use_reserve);
             if self.permit.is_none() {
                 let (method, deadline) = (request.method.clone(), request.deadline);
-                let is_nested = request.is_nested;
-                self.phase = blocked(&request.unsent, async move {
+                let is_nested = request.attempt.origin == Origin::Handler;
+                self.phase = blocked(&request.attempt.unsent, async move {
                     let permit =
                         before(deadline, Permit::acquire(state, may_use_reserve, is_nested)).await;
                     permit
@@ -266,7 +275,15 @@ impl<'a, L: Link> Call<'a, L> {
         } else {
             let permit = self.permit.take().map(Permit::into_owned);
             if let Some(request) = self.request.take() {
-                let call = stream::call(self.connection.clone(), request, permit);
+                let call = stream::call(self.connection.clone(), request, permit).or_else(
+                    async move |status| {
+                        // A stream can learn of the end before its connection does. A pool would then take the status for an answer of the server.
+                        if state.link.closed().now_or_never().is_some() {
+                            Box::pin(state.lifecycle.closed()).await;
+                        }
+                        Err(status)
+                    },
+                );
                 self.phase = Phase::OnStream(Box::pin(call));
             }
             Ok(())
@@ -315,7 +332,7 @@ impl<'a, L: Link> Call<'a, L> {
                 self.request = None;
             }
             Err(NotQueued::Full) => {
-                self.phase = blocked(&request.unsent, async move {
+                self.phase = blocked(&request.attempt.unsent, async move {
                     lane.outbox.room().await;
                     Ok(None)
                 });
@@ -337,6 +354,15 @@ fn carry<L: Link>(
     Box::pin(Delivery::carry(request, call))
 }
 
+#[cold]
+fn in_turn<L: Link>(
+    connection: &Connection<L>,
+    turn: Turn,
+    request: Request,
+) -> BoxFuture<'_, Result<Response>> {
+    Box::pin(turn.run(request, |it| connection.dispatch(it)))
+}
+
 /// Makes a call with compression, if the server's hello announces it.
 #[cold]
 fn compressed<L: Link>(
@@ -347,6 +373,7 @@ fn compressed<L: Link>(
         let state = connection.state();
         if state.server_sizes.get().is_none() {
             request
+                .attempt
                 .unsent
                 .clone()
                 .wait(state.wait_for_sizes().map(Ok))
@@ -487,6 +514,6 @@ fn put_request<L: Link>(state: &State<L>, request: &Request, id: RequestId, out:
         Some(request.codec),
         false,
         id,
-        |out| wire::put_call(out, |out| state.put_request_head(request, out), message),
+        |out| wire::put_call(out, |out| _ = state.put_request_head(request, out), message),
     );
 }

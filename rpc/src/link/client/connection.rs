@@ -284,6 +284,7 @@ impl<L: Link> Connection<L> {
     /// The call is sent without the one-way flag. Only the answer tells whether the server has refused
     /// the call, and when the connection can be closed without aborting the handler.
     pub(super) fn queued(&self, request: &Request) {
+        Delivery::on_sent(request)();
         Delivery::queued(request, self.0.lanes.runtime.clone());
     }
 

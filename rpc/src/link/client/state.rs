@@ -1,11 +1,15 @@
 //! State of a client's connection, shared by its handles, its calls and its tasks.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, Weak},
+    sync::{
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use bytes::BytesMut;
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
 
 use super::{
@@ -32,6 +36,7 @@ use crate::{
         silence::while_heard,
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
     },
+    method::Priority,
     platform::Padded,
     platform::lock,
     status::{OneLine, Result, Status},
@@ -58,6 +63,8 @@ pub(super) type LaneOutbox<L> = Outbox<Calls<FrameReader<<L as Link>::Recv>>>;
 pub(super) struct State<L: Link> {
     pub(super) link: L,
     pub(super) ids: IdSource,
+    /// The number of the next one-way call of each priority.
+    orders: [AtomicU64; Priority::ALL.len()],
     /// Outboxes of all lanes that can still have calls, including lanes that have ended.
     outboxes: Mutex<Vec<Weak<LaneOutbox<L>>>>,
     pub(super) budget: Budget,
@@ -88,6 +95,7 @@ impl<L: Link> State<L> {
             }),
             link,
             ids: IdSource::new(),
+            orders: Default::default(),
             outboxes: Mutex::default(),
             places: Padded(Places::new(CALLS_BEFORE_HELLO)),
             reserve: Reserve::default(),
@@ -145,8 +153,8 @@ impl<L: Link> State<L> {
             .unwrap_or_else(|| Status::unavailable("the connection is closed"))
     }
 
-    /// Appends the head of a request. The timeout in the head is the time that remains now.
-    pub(super) fn put_request_head(&self, request: &Request, out: &mut BytesMut) {
+    /// Appends the head of a request. The timeout in the head is the time that remains now. Returns the number of a one-way call.
+    pub(super) fn put_request_head(&self, request: &Request, out: &mut BytesMut) -> Option<u64> {
         let timeout = request
             .deadline
             .map(|deadline| deadline.saturating_duration_since(Instant::now()));
@@ -162,6 +170,11 @@ impl<L: Link> State<L> {
         {
             RequestHead::put_claim(&claim.0, out);
         }
+        let next = || self.orders[usize::from(request.priority.number())].fetch_add(1, Relaxed);
+        request
+            .is_oneway()
+            .then(next)
+            .inspect(|it| RequestHead::put_order(*it, out))
     }
 
     /// Handles a hello of the server: the first one, or a later one that announces a shutdown.
@@ -348,10 +361,10 @@ impl<L: Link> State<L> {
             ReadError::Broken(Broken::Stream(_)) | ReadError::Wire(_) | ReadError::Limit(_) => {
                 read_status(Side::Client, error)
             }
-            ReadError::Broken(broken) => self
-                .lifecycle
-                .end()
-                .unwrap_or_else(|| self.lost_status(broken)),
+            ReadError::Broken(broken) => self.lifecycle.end().unwrap_or_else(|| {
+                // Only the link knows why this side has closed it.
+                self.lost_status(self.link.closed().now_or_never().as_ref().unwrap_or(broken))
+            }),
         }
     }
 

@@ -1,21 +1,32 @@
 //! Calls on their own stream: calls that stream messages, and calls with a large request.
 
-use std::{mem, pin::pin, sync::Arc};
+use std::{
+    error::Error as _,
+    mem,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use bytes::Bytes;
 use tokio::task::AbortHandle;
 
 use super::{connection::Connection, permit::OwnedPermit};
 use crate::{
-    call::{Body, Codec, KeepsSending, Request, Response},
+    call::{Batch, Body, BodyStream, Codec, KeepsSending, Request, Response},
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
-        stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority, wire_status},
+        lane::Wake,
+        stream::{
+            CallWriter, FrameReader, RecvBody, Side, WriteError, put_frame, set_priority,
+            wire_status,
+        },
     },
     metadata::Metadata,
+    method::Priority,
     platform::spawn,
     status::{Result, Status},
-    wire::{FrameType, ResponseHead, StatusHead, WireError},
+    wire::{FrameType, RequestId, ResponseHead, StatusHead, WireError},
 };
 
 /// Opens a bidirectional stream for a call, sends the request and returns when the server has begun its response.
@@ -31,21 +42,24 @@ pub(super) async fn call<L: Link>(
         let opened = state.link.open_bi().await;
         opened.map_err(|broken| state.broken_status(&broken).with_not_accepted())
     };
-    let (mut send, recv) = request.unsent.clone().wait(opened).await?;
+    let (mut send, recv) = request.attempt.unsent.clone().wait(opened).await?;
     set_priority(&mut send, request.priority);
-    let mut writer = CallWriter::new(
-        send,
-        state.ids.for_stream(),
-        request.codec,
-        state.budget.clone(),
-    );
+    let (id, mut number) = (state.ids.for_stream(), None);
+    let mut writer = CallWriter::new(send, id, request.codec, state.budget.clone());
     writer.put(FrameType::Request, Some(request.codec), false, |out| {
-        state.put_request_head(&request, out);
+        number = state.put_request_head(&request, out);
     });
     let (mut reader, codec) = (FrameReader::new(recv, state.budget.clone()), request.codec);
     (writer.sizes, reader.sizes) = (request.sizes, request.sizes);
     let body = mem::replace(&mut request.body, Body::empty());
     if request.is_oneway() {
+        let mut gap = Gap {
+            connection: connection.clone(),
+            priority: request.priority,
+            id,
+            number,
+        };
+
         // The caller writes the request, so that large requests do not pile up.
         match write_request(&mut writer, body).await {
             // If the server has stopped reading, its answer contains the reason.
@@ -53,7 +67,9 @@ pub(super) async fn call<L: Link>(
             Err(error) => return Err(write_status(&connection, error)),
         }
         connection.queued(&request);
-        return answer(connection, reader, codec, permit).await;
+        return answer(connection, reader, codec, permit)
+            .await
+            .inspect(|_| gap.number = None);
     }
     if request.extension::<KeepsSending>().is_some() {
         // The call keeps its place on the connection until both halves have ended.
@@ -65,6 +81,31 @@ pub(super) async fn call<L: Link>(
     }
     let sender = RequestSender::spawn(writer, body, ());
     answer(connection, reader, codec, (permit, sender)).await
+}
+
+/// Reports the number of a one-way call that has ended early. A reset can discard its head, for which the later calls would wait.
+struct Gap<L: Link> {
+    connection: Connection<L>,
+    priority: Priority,
+    id: RequestId,
+    number: Option<u64>,
+}
+
+impl<L: Link> Drop for Gap<L> {
+    fn drop(&mut self) {
+        if let Some(number) = self.number
+            && self.connection.lifecycle().refusal().is_none()
+        {
+            self.connection
+                .lane(self.priority)
+                .outbox
+                .put(Wake::Now, |out| {
+                    put_frame(out, FrameType::Error, None, false, self.id, |out| {
+                        out.extend(number.to_be_bytes())
+                    })
+                });
+        }
+    }
 }
 
 /// Waits until the server has begun its response.
@@ -107,14 +148,42 @@ pub(super) fn response<L: Link>(
         .map_err(|error| wire_status(Side::Client, &error))?;
     Ok(Response {
         metadata: head.metadata,
-        body: Body::stream(RecvBody::new(
-            reader,
-            Side::Client,
-            codec,
-            false,
-            (connection, guards),
+        body: Body::stream(Responses(
+            RecvBody::new(reader, Side::Client, codec, false, guards),
+            connection,
         )),
     })
+}
+
+/// The messages of a response. If the connection ends, they end with its reason, which a stream of QUIC does not know.
+struct Responses<B, L: Link>(B, Connection<L>);
+
+impl<B, L: Link> Responses<B, L> {
+    #[cold]
+    fn explain(&self, status: Status) -> Status {
+        match status.source().and_then(|it| it.downcast_ref()) {
+            Some(lost @ Broken::Lost(_)) => self.1.state().broken_status(lost).with_accepted(),
+            _ => status,
+        }
+    }
+}
+
+impl<B: BodyStream + Unpin, L: Link> BodyStream for Responses<B, L> {
+    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        Pin::new(&mut self.0)
+            .poll_message(cx)
+            .map_err(|it| self.explain(it))
+    }
+
+    fn poll_batch(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
+        Pin::new(&mut self.0)
+            .poll_batch(cx)
+            .map_err(|it| self.explain(it))
+    }
+
+    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
+        Pin::new(&mut self.0).trailers()
+    }
 }
 
 /// Task that sends the messages of a request. Dropping this handle aborts the task.

@@ -34,8 +34,8 @@ use crate::{
     server::{HandlerFuture, Order, Schedule, Started, too_many_trailers},
     status::{Result, Status},
     wire::{
-        self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
-        limits::MAX_HEAD_BYTES,
+        self, Extras, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead,
+        WireError, limits::MAX_HEAD_BYTES,
     },
 };
 use crate::{size_limits::SizeLimits, wire::Hello};
@@ -188,7 +188,15 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
     fn on_frame(&mut self, header: Header, payload: &[u8], _: &Bytes) -> Result<(), ReadError> {
         match (header.kind, header.codec) {
             (FrameType::Request, Some(codec)) => self.on_request(header, codec, payload)?,
-            (FrameType::Error, _) => self.state.calls.cancel(header.id),
+            (FrameType::Error, _) => {
+                self.state.calls.cancel(header.id);
+                if let Ok(number) = payload.try_into() {
+                    drop(
+                        self.state
+                            .join_line(self.priority, u64::from_be_bytes(number)),
+                    );
+                }
+            }
             (FrameType::Ping, _) if header.id != HELLO_ID => {
                 self.outbox
                     .put(Wake::Never, |out| put_pong(out, header.id, None));
@@ -217,10 +225,10 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             return Ok(());
         };
         let (head, message) = wire::split_call(payload)?;
-        let mut claim = &[][..];
-        let head = RequestHead::decode_with_claim(head, self.state.sizes, &mut claim)?;
-        let place = match self.state.admit(calls, &head) {
-            Ok(place) => place,
+        let mut extras = Extras::default();
+        let head = RequestHead::decode_with(head, self.state.sizes, &mut extras)?;
+        let (place, in_line) = match self.state.admit(calls, &head, extras.order) {
+            Ok(admitted) => admitted,
             Err(status) => {
                 if header.oneway {
                     observe::oneway_dropped(self.state.path(&head), &status);
@@ -233,7 +241,9 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         let target = (self.state.method(&head)?, deadline(&head));
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let body = Body::one(Bytes::copy_from_slice(message));
-        let request = self.state.request(target, (head, claim), codec, body);
+        let request = self
+            .state
+            .request(target, (head, extras.claim), codec, body);
         let (state, deadline, priority) = (&self.state, request.deadline, self.priority);
         let reply = |is_new| {
             Ok(Reply {
@@ -253,7 +263,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             let reply = reply(true)?;
             let (serial, state) = (reply.active.serial(), Arc::clone(state));
             let call = || {
-                let call = reply.active.state.call(request);
+                let call = reply.active.state.call(request, in_line);
                 reply.send(call)
             };
             (
@@ -261,7 +271,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 turn.spawn(call, move || state.calls.on_wait(id, || state.wake_lanes())),
             )
         } else {
-            match state.call(request).start() {
+            match state.call(request, in_line).start() {
                 Started::Waits(call) => {
                     let reply = reply(false)?;
                     (

@@ -1,7 +1,7 @@
 //! State of a server's connection, shared by the tasks of its streams.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, Weak,
+    Arc, Mutex, MutexGuard, OnceLock, Weak,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     admission::Rank,
     agreement::Claim,
-    call::{Body, Codec, Method, Request},
+    call::{Body, Codec, InLine, Line, Method, Request, STALLED_AFTER},
     dispatch::Dispatch,
     link::services::Greeting,
     link::{
@@ -25,6 +25,7 @@ use crate::{
         limits::{MAX_LANES_PER_CONNECTION, MAX_UNREAD_STREAMS},
         ping::{HELLO_ID, put_pong},
         services::Services,
+        silence::while_heard,
     },
     method::Priority,
     peers::Session,
@@ -60,6 +61,8 @@ pub(super) struct State<L: Link, D> {
     pub(super) budget: Budget,
     pub(super) calls: Calls,
     pub(super) uploads: Uploads,
+    /// The one-way calls of each priority.
+    lines: [OnceLock<Line>; Priority::ALL.len()],
     services: Services,
     direction: Mutex<Direction>,
     /// Send queues of the lanes that are open.
@@ -94,6 +97,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             direction: Mutex::new(direction),
             lanes: Mutex::default(),
             uploads: Uploads::new(),
+            lines: Default::default(),
             is_draining: AtomicBool::new(false),
             is_drained: AtomicBool::new(false),
             has_lost_responses: AtomicBool::new(false),
@@ -103,7 +107,32 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     /// Passes a request to the services.
     #[inline]
-    pub(super) fn call(&self, request: Request) -> HandlerFuture {
+    pub(super) fn call(&self, request: Request, in_line: Option<InLine>) -> HandlerFuture {
+        match in_line {
+            Some(in_line) => self.call_in_order(request, in_line),
+            None => self.call_now(request),
+        }
+    }
+
+    #[inline(never)]
+    fn call_in_order(&self, mut request: Request, in_line: InLine) -> HandlerFuture {
+        request.set_extension(Arc::clone(&in_line.0));
+        let link = self.link.clone();
+        self.call_now(request).wrap(async move |mut call| {
+            let (InLine(ticket), mut awaited) = (&in_line, None);
+            // The head of a call never arrives if its stream was reset early. The client usually reports that.
+            while let gap @ Some(_) = ticket.first_gap() {
+                if std::mem::replace(&mut awaited, gap) == gap {
+                    ticket.skip_gaps();
+                }
+                Box::pin(while_heard(&link, STALLED_AFTER, ticket.no_gaps())).await;
+            }
+            ticket.in_order(std::pin::Pin::new(&mut call)).await
+        })
+    }
+
+    #[inline]
+    fn call_now(&self, request: Request) -> HandlerFuture {
         if compression::is_announced(&request.metadata) {
             return HandlerFuture::new(
                 &Arc::new(Served(Arc::clone(&self.dispatch), self.budget.clone())),
@@ -111,6 +140,12 @@ impl<L: Link, D: Dispatch> State<L, D> {
             );
         }
         HandlerFuture::new(&self.dispatch, request)
+    }
+
+    pub(super) fn join_line(&self, priority: Priority, number: u64) -> Option<InLine> {
+        self.lines[usize::from(priority.number())]
+            .get_or_init(Line::default)
+            .join_at(number)
     }
 
     pub(super) fn direction(&self) -> MutexGuard<'_, Direction> {
@@ -217,12 +252,20 @@ impl<L: Link, D: Dispatch> State<L, D> {
     ///
     /// # Errors
     /// Returns the reason why the call is refused.
-    pub(super) fn admit(&self, calls: usize, head: &RequestHead<'_>) -> Result<Rank, Status> {
+    pub(super) fn admit(
+        &self,
+        calls: usize,
+        head: &RequestHead<'_>,
+        order: Option<u64>,
+    ) -> Result<(Rank, Option<InLine>), Status> {
+        // A refused call joins its line too, so that it leaves no gap.
+        let join = |number| self.join_line(head.priority, number).ok_or_else(overtaken);
+        let in_line = order.map(join).transpose()?;
         if self.is_draining() {
             let status = Status::unavailable("the server is shutting down and takes no new calls");
             return Err(status.with_not_accepted());
         }
-        self.calls.admit(calls, || self.is_critical(head))
+        Ok((self.calls.admit(calls, || self.is_critical(head))?, in_line))
     }
 
     /// Returns whether the server declares the method as critical. The priority that the client sends does not count.
@@ -331,6 +374,12 @@ impl<L: Link, D: Dispatch> State<L, D> {
         tracing::warn!(peer = %self.link.peer(), error = %OneLine(&error), "the peer broke the protocol: closing its connection");
         self.link.close(CloseCode::Protocol, &error.to_string());
     }
+}
+
+#[cold]
+fn overtaken() -> Status {
+    Status::aborted("the one-way call was dropped, because later calls had stopped waiting for it")
+        .with_not_accepted()
 }
 
 /// Returns the deadline that the caller has sent. A timeout that exceeds the range of the clock is treated as no deadline.

@@ -18,7 +18,7 @@ use crate::{
     platform::{Instant, sleep_until, wake_worker},
     server::too_many_trailers,
     status::Status,
-    wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
+    wire::{Extras, FrameType, Header, RequestHead, ResponseHead, WireError},
 };
 
 /// Serves the call whose Request frame was read from the stream.
@@ -32,15 +32,15 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let Some(codec) = header.codec else {
         return;
     };
-    let mut claim = &[][..];
-    let active = match RequestHead::decode_with_claim(&head, state.sizes, &mut claim) {
+    let mut extras = Extras::default();
+    let active = match RequestHead::decode_with(&head, state.sizes, &mut extras) {
         Ok(_) if header.id.0 == [0; 16] => Err(WireError::RequestId),
         Ok(head) => {
             // Checked first, so that the call itself does not count.
-            match state.admit(state.calls.len(), &head) {
-                Ok(place) => state
+            match state.admit(state.calls.len(), &head, extras.order) {
+                Ok((place, in_line)) => state
                     .begin(header.id, place, false)
-                    .map(|it| (Ok(it), head)),
+                    .map(|it| (Ok((it, in_line)), head)),
                 // A refused call takes no place from others while its client reads the status.
                 Err(status) => Ok((Err(status), head)),
             }
@@ -60,7 +60,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     tokio::pin!(stopped);
     let mut writer = CallWriter::new(send, header.id, codec, state.budget.clone());
     writer.sizes = state.sizes;
-    let active = match active {
+    let (active, in_line) = match active {
         Ok(active) => active,
         Err(status) => {
             reader.stop(StreamCode::Done);
@@ -73,7 +73,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let mut request = match state.method(&head) {
         Ok(method) => state.request(
             (method, deadline(&head)),
-            (head, claim),
+            (head, extras.claim),
             codec,
             Body::empty(),
         ),
@@ -102,7 +102,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     if !single {
         wake_worker().await;
     }
-    let call = state.call(request);
+    let call = state.call(request, in_line);
     if header.oneway {
         // The client stops reading immediately. For a one-way call this is no cancellation.
         let _ = call.await;

@@ -2,10 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{attempts::Repeated, method::MethodPolicy};
+use super::{
+    attempts::{Repeated, Rules},
+    method::MethodPolicy,
+};
 use crate::{
     call::{Request, Response, Throttle},
-    dispatch::{Channel, Dispatch, Layer, LayerState, as_inner},
+    dispatch::{Channel, Dispatch, Layer, LayerState},
     middleware::deadline::{Deadline, Deadlined},
     status::Result,
 };
@@ -91,9 +94,11 @@ impl Layer for CallPolicy {
         let apply = |policy: &MethodPolicy| {
             let repeated = Repeated {
                 inner: Arc::clone(&inner),
-                policy: policy.clone(),
-                throttle: throttle.clone(),
-                kept_bytes: Arc::clone(&kept_bytes),
+                rules: Arc::new(Rules {
+                    policy: policy.clone(),
+                    throttle: throttle.clone(),
+                    kept_bytes: Arc::clone(&kept_bytes),
+                }),
             };
             policy
                 .timeout
@@ -128,5 +133,7 @@ impl Dispatch for ByMethod {
         entry.unwrap_or(&self.inner).dispatch(request)
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }

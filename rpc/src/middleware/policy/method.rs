@@ -18,6 +18,8 @@ pub struct MethodPolicy {
     pub(super) codes: Vec<Code>,
     pub(super) hedging_delay: Option<Duration>,
     backoff: (Duration, Duration, f64),
+    /// Whether the settings are those of `Retry`, which repeats only calls that are safe to repeat.
+    pub(super) is_cautious: bool,
 }
 
 impl MethodPolicy {
@@ -26,10 +28,19 @@ impl MethodPolicy {
         Self {
             timeout: None,
             waits: false,
+            is_cautious: false,
             max_attempts: None,
             codes: Vec::new(),
             hedging_delay: None,
             backoff: (Duration::from_millis(100), Duration::from_secs(2), 2.0),
+        }
+    }
+
+    pub(crate) fn cautious(waits: bool) -> Self {
+        Self {
+            waits,
+            is_cautious: true,
+            ..Self::new()
         }
     }
 
@@ -50,6 +61,9 @@ impl MethodPolicy {
     ///
     /// Unlike gRPC, the single response of a trait's method begins only when it is complete, and a call whose
     /// next delay would pass the deadline returns its last error at once.
+    ///
+    /// A stream of responses begins with its first item, or with initial metadata that its handler has set. The caller gets the stream
+    /// before that, so the initial metadata of a later attempt arrives with the trailers.
     ///
     /// A stream of requests is repeated while it has sent at most [`MAX_KEPT_BYTES`](crate::call::MAX_KEPT_BYTES).
     pub fn retry(self, max_attempts: u32, codes: impl IntoIterator<Item = Code>) -> Self {
@@ -91,7 +105,12 @@ impl MethodPolicy {
         }
         let (first, longest, multiplier) = self.backoff;
         let seconds = (first.as_secs_f64() * multiplier.powi(delays)).min(longest.as_secs_f64());
-        let jitter = 0.8 + 0.4 * f64::from(random_u64() as u32) / f64::from(u32::MAX);
+        let (least, spread) = if self.is_cautious {
+            (0.5, 0.5)
+        } else {
+            (0.8, 0.4)
+        };
+        let jitter = least + spread * f64::from(random_u64() as u32) / f64::from(u32::MAX);
         Duration::try_from_secs_f64(seconds * jitter).unwrap_or(longest)
     }
 }

@@ -2,6 +2,7 @@
 //! [gRFC A6](https://github.com/grpc/proposal/blob/master/A6-client-retries.md).
 
 mod attempts;
+mod first_item;
 #[cfg(feature = "json")]
 mod json;
 mod layer;
@@ -9,5 +10,6 @@ mod method;
 #[cfg(feature = "json")]
 mod unique_keys;
 
+pub(super) use attempts::Rules;
 pub use layer::CallPolicy;
 pub use method::MethodPolicy;

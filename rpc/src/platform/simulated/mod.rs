@@ -4,14 +4,17 @@
 //! for each host, and must step all of them in each millisecond. The price is that a task belongs to
 //! a host only if [`spawn`] has started it.
 
+mod blocking;
 mod port;
+mod strays;
 mod stream;
 mod task;
 mod wire;
 mod world;
 
+pub(crate) use blocking::Blocking;
 pub(crate) use port::{Listening, Network, Refused};
 pub(crate) use stream::{Reader, Writer};
-pub(crate) use task::{Handle, JoinSet, spawn};
+pub(crate) use task::{Handle, JoinSet, spawn, watched};
 pub(crate) use wire::{Ended, Protocol, Socket};
 pub(crate) use world::{Process, Route, World};

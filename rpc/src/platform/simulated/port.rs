@@ -102,7 +102,7 @@ impl Network {
             .map(|wire| Socket { wire, side: 0 });
         clients
             .flat_map(|it| [it.peer(), it])
-            .filter(|it| Arc::ptr_eq(it.process(), process) && it.ended().is_none())
+            .filter(|it| it.process().host == process.host && it.ended().is_none())
             .collect()
     }
 
@@ -134,6 +134,7 @@ impl Process {
         port: u16,
         key: Key,
     ) -> io::Result<Listening> {
+        self.on_socket();
         let network = Network::of(&self.world);
         let address = SocketAddr::new(
             self.ip(),
@@ -171,6 +172,7 @@ impl Process {
         to: SocketAddr,
         [own, expected]: [Key; 2],
     ) -> Result<Socket, Refused> {
+        self.on_socket();
         let network = Network::of(&self.world);
         let port = loop {
             if self.ping(to).await {
@@ -252,6 +254,12 @@ pub(crate) struct Listening {
     pub(crate) address: SocketAddr,
     /// New connections with the keys of their clients. Closing it refuses further handshakes.
     pub(crate) backlog: mpsc::UnboundedReceiver<(Socket, Key)>,
+}
+
+impl std::fmt::Debug for Listening {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.address.fmt(f)
+    }
 }
 
 impl Drop for Listening {

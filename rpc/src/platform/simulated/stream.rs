@@ -11,14 +11,30 @@ use bytes::Bytes;
 use super::wire::{Ended, Frame, Item, Pipe, Socket, State, TCP_STREAM, wait};
 
 impl Socket {
-    /// Opens a stream. The peer can accept it when its first frame has arrived.
-    pub(crate) fn open(&self, is_bidirectional: bool) -> Result<(Writer, Reader), Ended> {
-        self.ended().map_or(Ok(()), Err)?;
+    /// Opens a stream, as soon as the limit of the peer allows it. The peer can accept it when its first frame has arrived.
+    pub(crate) async fn open(&self, is_bidirectional: bool) -> Result<(Writer, Reader), Ended> {
+        let kind = usize::from(is_bidirectional);
+        poll_fn(|cx| {
+            let State { ends, pipes } = &mut *self.lock();
+            ends[self.side].ended.clone().map_or(Ok(()), Err)?;
+            let peer = &mut ends[1 - self.side];
+            let (streams, max) = (&mut peer.streams[kind], peer.max_streams[kind]);
+            if streams.len() >= max {
+                streams.retain(|id| pipes.contains_key(id) || pipes.contains_key(&(id + 1)));
+            }
+            if streams.len() < max {
+                return Poll::Ready(Ok(()));
+            }
+            ends[self.side].blocked.push(cx.waker().clone());
+            Poll::Pending
+        })
+        .await?;
         let (id, mut state) = (2 * (self.process().world.next_id() + 1), self.lock());
         state
             .pipes
             .extend((id..=id + u64::from(is_bidirectional)).map(|id| (id, Pipe::default())));
-        state.ends[1 - self.side].unaccepted[usize::from(is_bidirectional)].push_back(id);
+        state.ends[1 - self.side].unaccepted[kind].push_back(id);
+        state.ends[1 - self.side].streams[kind].push(id);
         Ok(self.halves(id))
     }
 

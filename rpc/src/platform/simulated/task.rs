@@ -2,13 +2,13 @@
 
 use std::{
     ops::{Deref, DerefMut},
-    panic::Location,
+    panic::{AssertUnwindSafe, Location, resume_unwind},
     pin::Pin,
     sync::{Arc, OnceLock, atomic::Ordering},
-    task::{Context, Poll},
+    task::{Context, Poll, Wake},
 };
 
-use futures_util::task::AtomicWaker;
+use futures_util::{FutureExt as _, task::AtomicWaker};
 use tokio::{
     runtime::{self, TryCurrentError},
     task::{self, AbortHandle, JoinHandle},
@@ -25,6 +25,16 @@ pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(future: F) -> Join
         tokio::spawn,
         JoinHandle::abort_handle,
     )
+}
+
+/// Makes a panic of the future fail the simulation.
+pub(crate) fn watched<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    AssertUnwindSafe(future).catch_unwind().map(|result| {
+        result.unwrap_or_else(|panic| {
+            Process::current().inspect(|it| it.report_panic());
+            resume_unwind(panic)
+        })
+    })
 }
 
 /// Handle of a runtime, and of the process that was current when the handle was taken.
@@ -103,10 +113,12 @@ fn start<F, H>(
     let origin = Location::caller();
     let task = process.map(|it| it.task(origin));
     let handle = spawn(Hosted {
-        future,
+        future: Some(future),
+        is_new: true,
         listed: task.clone().map(Listed),
     });
     if let Some(task) = task {
+        lock(&task.process.world.strays).explained += 1;
         let abort = task.abort.get_or_init(|| abort(&handle));
         if !task.process.is_alive() {
             abort.abort();
@@ -119,7 +131,8 @@ impl Process {
     /// Runs a future as a part of this process, in the task of the caller.
     pub(crate) fn run<F: Future>(self: Arc<Self>, future: F) -> impl Future<Output = F::Output> {
         Hosted {
-            future,
+            future: Some(future),
+            is_new: false,
             listed: Some(Listed(self.task(Location::caller()))),
         }
     }
@@ -141,8 +154,19 @@ impl Process {
 pin_project_lite::pin_project! {
     struct Hosted<F> {
         #[pin]
-        future: F,
+        future: Option<F>,
+        is_new: bool,
         listed: Option<Listed>,
+    }
+
+    impl<F> PinnedDrop for Hosted<F> {
+        fn drop(this: Pin<&mut Self>) {
+            // Destructors belong to the process too. After a crash, the tasks that they start never run.
+            let mut this = this.project();
+            if let Some(Listed(task)) = this.listed {
+                task.process.execute(|| this.future.set(None));
+            }
+        }
     }
 }
 
@@ -151,15 +175,24 @@ impl<F: Future> Future for Hosted<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
+        let future = this
+            .future
+            .as_pin_mut()
+            .expect("only the destructor takes the future");
         let Some(Listed(task)) = this.listed else {
-            return this.future.poll(cx);
+            return future.poll(cx);
         };
         task.waker.register(cx.waker());
+        // tokio would begin tasks in the order in which they were started, which several workers do not.
+        if std::mem::take(this.is_new) {
+            task.wake_by_ref();
+            return Poll::Pending;
+        }
         if task.process.is_frozen() {
             return Poll::Pending;
         }
-        let _entered = task.process.enter();
-        this.future.poll(&mut Context::from_waker(&task.to_waker()))
+        task.process
+            .execute(|| future.poll(&mut Context::from_waker(&task.to_waker())))
     }
 }
 

@@ -1,6 +1,6 @@
 //! [`Socket`]: one end of a simulated connection.
 //!
-//! The model keeps the properties on which calls depend: windows, priorities, streams that overtake
+//! The model keeps the properties on which calls depend: windows, limits on streams, priorities, streams that overtake
 //! each other, data that a close or a reset discards, keep-alives and timeouts. It has no congestion
 //! control. A frame that cannot arrive is held until it can, in place of retransmissions. TCP is a
 //! connection with one stream, whose packets the kernel answers even if the process is frozen.
@@ -68,11 +68,14 @@ pub(super) struct End {
     pub(super) unaccepted: [VecDeque<u64>; 2],
     /// For both kinds, the newest stream of which a frame has arrived. That opens all older ones.
     pub(super) announced: [u64; 2],
+    /// For both kinds, the number of streams that the peer may have open, and the streams that count towards it.
+    pub(super) max_streams: [usize; 2],
+    pub(super) streams: [Vec<u64>; 2],
     /// Receive window of the connection.
     pub(super) window_bytes: Option<usize>,
     /// Sum of [`Pipe::unread_bytes`] over the streams that this side writes.
     pub(super) unread_bytes: usize,
-    /// Writers that wait for the window of the connection.
+    /// Tasks that wait for the window of the connection, or for its limit on streams.
     pub(super) blocked: Vec<Waker>,
     /// Streams with unsent frames, by priority.
     ready: BTreeMap<i32, VecDeque<u64>>,
@@ -166,6 +169,15 @@ impl Socket {
             .for_each(Waker::wake);
     }
 
+    pub(crate) fn allow_streams(&self, is_bidirectional: bool, max: u32) {
+        let mut state = self.lock();
+        state.ends[self.side].max_streams[usize::from(is_bidirectional)] = max as usize;
+        state.ends[1 - self.side]
+            .blocked
+            .drain(..)
+            .for_each(Waker::wake);
+    }
+
     pub(crate) fn ended(&self) -> Option<Ended> {
         self.lock().ends[self.side].ended.clone()
     }
@@ -222,7 +234,7 @@ impl Socket {
             Ended::TimedOut => self.process().note(format!("{connection} times out")),
             _ => {}
         }
-        end.blocked.clear();
+        end.blocked.drain(..).for_each(Waker::wake);
         // Nothing repeats the lost frames any more.
         if !mem::take(&mut state.ends[peer.side].held).is_empty() {
             state.ends[peer.side].has_gap = true;
@@ -459,6 +471,10 @@ impl State {
         {
             self.credit(writer, id, usize::MAX);
             self.pipes.remove(&id);
+            self.ends[1 - writer]
+                .blocked
+                .drain(..)
+                .for_each(Waker::wake);
         }
     }
 }

@@ -22,6 +22,7 @@ use tokio::{
     time::{Instant, Sleep},
 };
 
+use super::strays::Strays;
 use crate::platform::lock;
 use crate::platform::random_u64;
 
@@ -33,7 +34,8 @@ pub(crate) struct World {
     routes: Mutex<BTreeMap<(usize, usize), Route>>,
     events: Mutex<BTreeMap<(Instant, u64), Event>>,
     woken: Mutex<Vec<Arc<Task>>>,
-    driver: AtomicWaker,
+    pub(crate) driver: Arc<AtomicWaker>,
+    pub(crate) strays: Mutex<Strays>,
     ids: AtomicU64,
     timeline: Mutex<String>,
     /// The host on which a task of the test has panicked.
@@ -65,14 +67,15 @@ impl Default for Route {
 }
 
 impl World {
-    pub(crate) fn new() -> Arc<Self> {
+    pub(crate) fn new(driver: Arc<AtomicWaker>) -> Arc<Self> {
         Arc::new(Self {
             start: Instant::now(),
             hosts: Mutex::default(),
             routes: Mutex::default(),
             events: Mutex::default(),
             woken: Mutex::default(),
-            driver: AtomicWaker::new(),
+            driver,
+            strays: Mutex::default(),
             ids: AtomicU64::new(0),
             timeline: Mutex::default(),
             panicked: OnceLock::new(),
@@ -136,7 +139,12 @@ impl World {
         while !woken.is_empty() {
             let task = woken.swap_remove((random_u64() % woken.len() as u64) as usize);
             task.is_woken.store(false, Relaxed);
-            task.waker.wake();
+            // On a busy worker, a task can also run after tasks that are woken later. The last task always runs, so each round makes progress.
+            if !woken.is_empty() && random_u64().is_multiple_of(4) {
+                task.wake();
+            } else {
+                task.waker.wake();
+            }
         }
         if let Some(((next, _), _)) = lock(&self.events).first_key_value() {
             timer.as_mut().reset(*next);
@@ -208,6 +216,54 @@ impl Process {
     /// Returns the process whose code is running, or `None` outside of a simulation.
     pub(crate) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(|it| it.borrow().clone()).ok()?
+    }
+
+    /// Returns the process in which code runs that belongs to no task of the simulation.
+    pub(crate) fn for_strays(&self) -> Arc<Self> {
+        Self::new(&self.world, self.host, &self.name)
+    }
+
+    /// Records that this process opens a connection or a port.
+    pub(super) fn on_socket(self: &Arc<Self>) {
+        let is_stray = self.is_alive() && !Arc::ptr_eq(self, &self.world.process(self.host));
+        lock(&self.world.strays).has_socket |= is_stray;
+    }
+
+    /// Runs code of this process, and notices the tasks that it starts with `tokio::spawn`.
+    pub(super) fn execute<T>(self: &Arc<Self>, code: impl FnOnce() -> T) -> T {
+        let _entered = self.enter();
+        let Ok(metrics) = tokio::runtime::Handle::try_current().map(|it| it.metrics()) else {
+            return code();
+        };
+        let unexplained = || {
+            metrics
+                .num_alive_tasks()
+                .wrapping_sub(lock(&self.world.strays).explained)
+        };
+        let (before, output) = (unexplained(), code());
+        if let started @ 1.. = unexplained().wrapping_sub(before).cast_signed() {
+            let mut strays = lock(&self.world.strays);
+            strays.explained += started.unsigned_abs();
+            if strays.parents.insert(self.host) {
+                self.warn("a task of `tokio::spawn` survives the crash of its host, and the seed does not decide when a `watch` wakes it: use `blixard_rpc::spawn`");
+            }
+        }
+        output
+    }
+
+    /// Reports a part of the program that is not simulated, in the timeline, and once on standard error.
+    pub(crate) fn warn(&self, text: &'static str) {
+        static PRINTED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
+        self.note(format!("WARNING: {text}"));
+        let mut printed = lock(&PRINTED);
+        if !printed.contains(&text) {
+            printed.push(text);
+            // The harness of tests would hide the output of `eprintln!` if the test passes.
+            let _ = std::io::Write::write_all(
+                &mut std::io::stderr(),
+                format!("warning of the simulation: {text}\n").as_bytes(),
+            );
+        }
     }
 
     pub(crate) fn enter(self: &Arc<Self>) -> Entered {

@@ -10,9 +10,11 @@ use super::settings::{IrohSettings, Relays};
 use super::{error::ConfigError, settings::RunnerConfig};
 #[cfg(any(feature = "iroh", feature = "grpc-tls"))]
 use crate::platform::key_file;
+#[cfg(feature = "iroh")]
+use crate::runner::UdpPort;
 use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc")]
-use crate::transport::grpc::{GrpcConfig, GrpcServer, KeepAlive, bind};
+use crate::transport::grpc::{GrpcConfig, GrpcServer, KeepAlive};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{
     ALPN, Builder, Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, explain_bind,
@@ -67,8 +69,11 @@ impl RunnerConfig {
         if !self.mode.serves(Transport::Iroh) {
             return Ok(runner);
         }
-        let endpoint = self.iroh.bind_with(&network).await?;
-        Ok(runner.iroh(endpoint, |router| IrohServer::new(router).network(network)))
+        Ok(runner.iroh_on(
+            self.iroh.open(&network).await?,
+            Some(network),
+            IrohServer::new,
+        ))
     }
 
     /// Creates a runner that serves on an existing iroh endpoint, for example because the process also dials with this endpoint. Create the
@@ -125,6 +130,33 @@ impl IrohSettings {
         self.bind_with(&self.network()).await
     }
 
+    async fn open(&self, network: &NetworkConfig) -> Result<UdpPort, ConfigError> {
+        #[cfg(feature = "testing")]
+        if let Some(process) = crate::platform::simulated::Process::current() {
+            let opened = UdpPort::simulated(
+                &process,
+                self.key()?.public(),
+                self.bind.map_or(0, |it| it.port()),
+            );
+            return Ok(opened.map_err(|error| self.cannot_be_bound(&error))?.0);
+        }
+        self.bind_with(network).await.map(UdpPort::Endpoint)
+    }
+
+    fn key(&self) -> Result<SecretKey, ConfigError> {
+        let key = match &self.secret_key_file {
+            Some(path) => {
+                let text = read("iroh.secret_key_file", path)?;
+                let key = key_file::parse(&text)
+                    .map_err(|why| wrong("iroh.secret_key_file", path, why))?;
+                check_secret("iroh.secret_key_file", path)?;
+                key
+            }
+            None => key_file::generate(),
+        };
+        Ok(key)
+    }
+
     async fn bind_with(&self, network: &NetworkConfig) -> Result<Endpoint, ConfigError> {
         let bound = self.builder_with(network)?.bind().await;
         bound.map_err(|error| self.cannot_be_bound(&explain_bind(&error, self.bind)))
@@ -150,19 +182,9 @@ impl IrohSettings {
     /// # Errors
     /// Fails if the key cannot be read, or if the address is not suitable for binding.
     pub fn builder_with(&self, network: &NetworkConfig) -> Result<Builder, ConfigError> {
-        let key = match &self.secret_key_file {
-            Some(path) => {
-                let text = read("iroh.secret_key_file", path)?;
-                let key = key_file::parse(&text)
-                    .map_err(|why| wrong("iroh.secret_key_file", path, why))?;
-                check_secret("iroh.secret_key_file", path)?;
-                key
-            }
-            None => SecretKey::generate(),
-        };
         let builder = network
             .endpoint()
-            .secret_key(key)
+            .secret_key(self.key()?)
             .alpns(vec![ALPN.to_vec()]);
         let Some(address) = self.bind.filter(|_| !network.is_relay_only) else {
             return Ok(builder);
@@ -214,11 +236,13 @@ async fn serve_grpc(
     if let Some(compression) = settings.compression {
         configure = with_compression(configure, compression)?;
     }
-    let listener = bind(settings.listen).await.map_err(|error| {
-        let what = format!("grpc.listen = \"{}\"", settings.listen);
-        ConfigError::one("", what, format!("it cannot be bound: {error}"))
-    })?;
-    Ok(runner.grpc(listener, configure))
+    let listener = crate::runner::listen(settings.listen)
+        .await
+        .map_err(|error| {
+            let what = format!("grpc.listen = \"{}\"", settings.listen);
+            ConfigError::one("", what, format!("it cannot be bound: {error}"))
+        })?;
+    Ok(runner.grpc_on(listener, configure))
 }
 
 #[cfg(feature = "grpc")]

@@ -122,7 +122,7 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
     async fn send(&self, mut request: Request) -> Result<Response> {
         let shared = &*self.shared;
         let route = shared.route(&request.method).await;
-        let patience = if request.wait.take_over() {
+        let patience = if request.attempt.wait.take_over() {
             Duration::MAX
         } else {
             self.restart_time

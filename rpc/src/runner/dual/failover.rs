@@ -128,7 +128,7 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         self.attempts += 1;
         if self.refused_at.is_some() {
             // The back-off of a side must not outlast the wait for the restart.
-            request.wait = Wait::Above;
+            request.attempt.wait = Wait::Above;
         }
         if let Some((next, status)) = self.next.take() {
             let left = mem::replace(&mut self.route.first, next);
@@ -137,12 +137,13 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         }
         let (side, is_first) = (self.route.first, self.attempts == 1);
         if is_first {
-            (request.unsent, request.is_retried) = (state.recall[side.index()].calls(), true);
+            (request.attempt.unsent, request.attempt.is_retried) =
+                (state.recall[side.index()].calls(), true);
         }
         let may_leave = is_first && self.method.descriptor().is_some_and(|it| it.idempotent);
         // Created before the call is sent, so that no notification is missed.
         let given_up = may_leave.then(|| state.given_up[side.index()].notified());
-        let check = request.executions.watch();
+        let check = request.attempt.executions.watch();
         let mut waiting = state.counts[side.index()].begin();
         let result = tokio::select! {
             biased;

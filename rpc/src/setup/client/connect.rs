@@ -20,7 +20,7 @@ use crate::transport::grpc::ClientTls;
 use crate::transport::grpc::GrpcConnector;
 use crate::{
     call::Hook,
-    dispatch::{BoxFuture, Channel, Connect, Layer, LayerState},
+    dispatch::{BoxFuture, Channel, Connect, Layer},
     platform::shared_runtime,
     pool::{Pool, PoolConfig, RESTART_TIME},
     runner::{DualChannel, Prefer},
@@ -175,6 +175,11 @@ impl<T> Connecting<T> {
     /// already call offered services, whose own calls to the server wait for the hook. The login must
     /// therefore not depend on such a call.
     ///
+    /// The calls of the hook pass the [layers](Self::layer) of the channel, which can [recognise](crate::call::Request::is_hook) them.
+    /// They belong to the
+    /// connection: a subscription that the hook has begun ends with `FAILED_PRECONDITION` when the hook fails, when it runs on the next
+    /// connection, or when the channel is closed or dropped.
+    ///
     /// If the hook fails, panics or exceeds [`PoolConfig::connect_timeout`], the connection is closed. Calls
     /// then fail with its message until the back-off has passed. They keep the codes `UNAUTHENTICATED`,
     /// `PERMISSION_DENIED`, `FAILED_PRECONDITION`, `INVALID_ARGUMENT` and `RESOURCE_EXHAUSTED`. All other
@@ -193,25 +198,28 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Sets the limits, the retries and the back-off of the channel.
+    /// Sets the limits, the retries and the back-off of the channel. `max_connections` applies to each address, so that a group
+    /// reaches all its members.
     pub fn pool(mut self, config: PoolConfig) -> Self {
         self.settings.pool = Some(config);
         self
     }
 
     /// Adds middleware, such as a [`CallPolicy`](crate::middleware::CallPolicy). Calls pass the last layer first.
+    /// That includes the calls of [`on_connect`](Self::on_connect), and the health checks of a group.
     pub fn layer(mut self, layer: impl Layer) -> Self {
-        let state = LayerState::default();
         self.settings
             .layers
-            .push(move |it| Channel::new(layer.layer_shared(it, &state)));
+            .push(move |it, state| Channel::new(layer.layer_shared(it, state)));
         self
     }
 
     /// Enables compression. See [`Channel::compress`].
     #[cfg(feature = "compression")]
     pub fn compress(mut self, encoding: crate::call::Encoding) -> Self {
-        self.settings.layers.push(move |it| it.compress(encoding));
+        self.settings
+            .layers
+            .push(move |it, _| it.compress(encoding));
         self
     }
 
@@ -403,7 +411,7 @@ impl Settings {
         } else {
             Pool::with_config(connector, config)
         };
-        let channel = pool.channel(peer.clone()).with_login(self.login());
+        let channel = pool.channel(peer.clone()).with_hooks(self.hooks());
         if has_offer {
             channel.dial();
         }

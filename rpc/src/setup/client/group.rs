@@ -56,7 +56,7 @@ impl Group {
             let pool = Pool::waiting_for_restarts(Arc::clone(&members), config);
             let pooled = pool
                 .channel(Address::Group)
-                .with_login(members.settings.login());
+                .with_hooks(members.settings.hooks());
             pooled.set_members(addresses);
             if !is_lazy {
                 pooled.ready().await?;

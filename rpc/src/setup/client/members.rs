@@ -131,8 +131,8 @@ impl Connect for Arc<Members> {
         }
     }
 
-    fn is_serving(member: &Member) -> BoxFuture<'_, Option<bool>> {
-        Box::pin(is_serving(member.clone()))
+    fn is_serving(member: Channel) -> BoxFuture<'static, Option<bool>> {
+        Box::pin(is_serving(member))
     }
 
     fn stays_connected(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::transport::iroh::SimulatedConnector;
 use crate::{
     call::Hook,
     dispatch::{BoxFuture, Channel},
-    pool::PoolConfig,
+    pool::{Hooks, PoolConfig},
     runner::Prefer,
     status::{Result, Status},
 };
@@ -186,12 +186,12 @@ impl Settings {
         }
     }
 
-    /// Returns the hook of `on_connect`, whose calls have the limits of the channel.
-    pub(super) fn login(&self) -> Option<Hook<Channel>> {
-        let (login, sizes) = (self.login.clone()?, self.sizes);
-        Some(Hook::after(None, "login", move |it: Channel| {
-            login.run(it.limits(sizes))
-        }))
+    pub(super) fn hooks(&self) -> Hooks {
+        let (layers, sizes) = (self.layers.for_hooks(), self.sizes);
+        Hooks {
+            login: self.login.clone(),
+            layers: Box::new(move |it| layers.around(it.limits(sizes))),
+        }
     }
 
     pub(super) const fn has_offer(&self) -> bool {

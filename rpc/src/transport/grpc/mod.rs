@@ -36,6 +36,7 @@
 //! | [`Metadata`](crate::Metadata) | headers, with the values of `-bin` keys in base64; trailing metadata in trailers |
 //! | deadline | `grpc-timeout`. Both sides enforce it for the whole call, streams included. If the caller sends none, the server applies the deadline of the method. |
 //! | [`Priority`](crate::Priority) | `blixard-priority: bulk`, `normal`, `high` or `critical`, sent if it differs from the priority of the method. Any client may send it. |
+//! | order of one-way calls | `blixard-line`, with any value. The calls of one connection with the same value begin in the order of their headers. |
 //! | [`Status`](crate::Status) | `grpc-status`, `grpc-message`, and `google.rpc.Status` in `grpc-status-details-bin` |
 //! | [`Status::was_accepted`](crate::Status::was_accepted) is `false` | `blixard-not-accepted: 1` beside the status, a refused stream, a GOAWAY that excludes the stream, or no connection |
 //! | [comparison of schemas](crate::guide::upgrading) | `blixard-schema` in a request; `blixard-schema-wanted` and `blixard-error-type-bin` beside a status. Other clients and servers ignore them, and proxies must pass them on. |

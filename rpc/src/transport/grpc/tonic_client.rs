@@ -16,7 +16,7 @@ use tokio::sync::SetOnce;
 
 use crate::{
     call::{Batch, Body, BodyStream, Compression, KeepsSending, Request, Response},
-    dispatch::{Channel, Dispatch, as_inner},
+    dispatch::{Channel, Dispatch},
     metadata::Metadata,
     platform::{Handle, Instant, sleep_until},
     status::Result,
@@ -53,7 +53,9 @@ impl Dispatch for LikeTonic {
         Ok(response)
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }
 
 struct Half {

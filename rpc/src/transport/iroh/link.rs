@@ -550,10 +550,7 @@ fn broken(error: ConnectionError) -> Broken {
             close.error_code.into_inner(),
             String::from_utf8_lossy(&close.reason).into_owned(),
         ),
-        ConnectionError::LocallyClosed => Broken::Lost(
-            "this side closed it, usually because the peer stopped answering (`max_silence`)"
-                .to_owned(),
-        ),
+        ConnectionError::LocallyClosed => Broken::Lost("this side closed it".to_owned()),
         ConnectionError::TimedOut => {
             Broken::Lost("timed out; a longer `max_silence` must be set on both sides".to_owned())
         }

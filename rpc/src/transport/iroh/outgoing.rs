@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     call::{Delivery, Request, Response, observe},
-    dispatch::{BoxFuture, Channel, Dispatch, as_inner},
+    dispatch::{BoxFuture, Channel, Dispatch},
     peers::Activity,
     status::Result,
 };
@@ -48,5 +48,7 @@ impl<D: Dispatch + Clone> Dispatch for Outgoing<D> {
         ))
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }

@@ -19,7 +19,8 @@ use iroh::EndpointId;
 use super::{
     accept::IrohServer,
     config::{
-        CONNECTION_WINDOW_BYTES, IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
+        CONNECTION_WINDOW_BYTES, IDLE_TIMEOUT, KEEP_ALIVE, LANE_STREAMS, ROAMING_TIMEOUT,
+        STREAM_WINDOW_BYTES,
     },
     connect::{CONNECT_TIMEOUT, OUTAGE_TIMEOUT, Offer},
     peer::IrohPeer,
@@ -30,8 +31,8 @@ use crate::{
     connection::NetworkPath,
     dispatch::Connect,
     link::{
-        Broken, CloseCode, Connection, Link, LivenessConfig, Packets, RecvHalf, SendHalf,
-        StreamCode,
+        Broken, CloseCode, Connection, DEFAULT_MAX_CALLS, Link, LivenessConfig, Packets, RecvHalf,
+        SendHalf, StreamCode,
     },
     peers::Traffic,
     platform::{
@@ -197,7 +198,14 @@ impl SimulatedLink {
             keep_alive: KEEP_ALIVE,
         };
         link.make_room(0);
+        link.allow_calls(DEFAULT_MAX_CALLS);
+        link.allow_uni_streams(0);
         link
+    }
+
+    fn allow_calls(&self, max: u32) {
+        self.socket()
+            .allow_streams(true, max.saturating_add(LANE_STREAMS));
     }
 
     fn socket(&self) -> &Socket {
@@ -210,7 +218,8 @@ impl SimulatedLink {
 }
 
 impl Quic for SimulatedLink {
-    fn serving(self, _: u32, max_silence: Option<Duration>) -> Self {
+    fn serving(self, max_calls: u32, max_silence: Option<Duration>) -> Self {
+        self.allow_calls(max_calls);
         self.socket()
             .set_timeout(max_silence.unwrap_or_default().max(ROAMING_TIMEOUT));
         Self {
@@ -219,7 +228,8 @@ impl Quic for SimulatedLink {
         }
     }
 
-    fn reversed(&self, _: Option<u32>) -> Self {
+    fn reversed(&self, max_calls: Option<u32>) -> Self {
+        max_calls.inspect(|it| self.allow_calls(*it));
         let reversed = Self {
             is_reversed: true,
             ..self.clone()
@@ -258,11 +268,11 @@ impl Link for SimulatedLink {
     type Recv = Reader;
 
     async fn open_bi(&self) -> Result<(Writer, Reader), Broken> {
-        self.socket().open(true).map_err(broken)
+        self.socket().open(true).await.map_err(broken)
     }
 
     async fn open_uni(&self) -> Result<Writer, Broken> {
-        Ok(self.socket().open(false).map_err(broken)?.0)
+        Ok(self.socket().open(false).await.map_err(broken)?.0)
     }
 
     async fn accept_bi(&self) -> Result<(Writer, Reader), Broken> {
@@ -281,12 +291,21 @@ impl Link for SimulatedLink {
             .set_window(windows.iter().map(|it| it.load(Relaxed)).sum());
     }
 
+    fn allow_uni_streams(&self, streams: u32) {
+        self.socket()
+            .allow_streams(false, streams.max(DEFAULT_MAX_CALLS));
+    }
+
     fn close(&self, code: CloseCode, reason: &str) {
         self.close_with(code as u32, reason);
     }
 
     async fn closed(&self) -> Broken {
-        broken(self.socket().closed().await)
+        match self.socket().closed().await {
+            // As in iroh, the streams do not know this reason.
+            Ended::Locally(_, reason) => Broken::Lost(format!("this side closed it: {reason}")),
+            why => broken(why),
+        }
     }
 
     fn peer(&self) -> Peer {
@@ -410,7 +429,7 @@ fn broken(why: Ended) -> Broken {
     match why {
         Ended::Stream(code) => Broken::Stream(code),
         Ended::ByPeer(code, reason) => Broken::Closed(code, reason),
-        Ended::Locally(_, reason) => Broken::Lost(format!("this side closed it: {reason}")),
+        Ended::Locally(..) => Broken::Lost("this side closed it".to_owned()),
         Ended::Reset => Broken::Lost("reset by peer".to_owned()),
         Ended::TimedOut => Broken::Lost("timed out".to_owned()),
     }

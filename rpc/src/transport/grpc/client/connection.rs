@@ -131,6 +131,7 @@ impl GrpcConnection {
             origin,
             options,
             runtime: Handle::current(),
+            id: platform::random_u64(),
         };
 
         platform::spawn(drive(
@@ -149,7 +150,7 @@ impl GrpcConnection {
         Ok(Self(Arc::new(Inner {
             streams,
             places,
-            oneway: Arc::default(),
+            oneway: OnewayCalls::new(lifecycle.destination.clone()),
             confirmed: Confirmed::default(),
             addresses,
             lifecycle,
@@ -217,7 +218,7 @@ impl GrpcConnection {
     async fn call_oneway(&self, request: Request) -> Result<Response> {
         let this = self.clone();
         let call = |request: Request| async move {
-            let refused = request.executions.send();
+            let refused = request.attempt.executions.send();
             this.call(request).await.inspect_err(refused)
         };
         self.0.oneway.carry(request, call).await
@@ -290,7 +291,7 @@ impl<'a> WaitingCall<'a> {
             method: &request.method,
             priority: request.priority,
             deadline: request.deadline,
-            unsent: &request.unsent,
+            unsent: &request.attempt.unsent,
         }
     }
 }
@@ -311,7 +312,7 @@ impl Dispatch for GrpcConnection {
             // Boxed, since the future would otherwise have several times the size that a call with a response needs.
             Box::pin(self.call_oneway(request)).left_future()
         } else {
-            let refused = request.executions.send();
+            let refused = request.attempt.executions.send();
             self.call(request).inspect_err(refused).right_future()
         }
     }

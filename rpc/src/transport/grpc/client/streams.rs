@@ -17,13 +17,14 @@ use tokio::task::AbortHandle;
 
 use super::call::{MessageOptions, Origin, PendingCall, encode_request};
 use crate::{
-    call::{KeepsSending, Request, Response},
+    call::{Delivery, KeepsSending, Request, Response},
     platform::Handle,
     status::Result,
     transport::grpc::{
         http2::{Head, Pump, ReceiveBuffer, RecvBody},
         protocol::{
             Outbound,
+            headers::LINE,
             status::{self, Sent},
         },
     },
@@ -38,6 +39,8 @@ pub(super) struct Streams {
     pub(super) origin: Origin,
     pub(super) options: Arc<MessageOptions>,
     pub(super) runtime: Handle,
+    /// Random number, from which the lines of one-way calls take their names.
+    pub(super) id: u64,
 }
 
 impl Streams {
@@ -48,11 +51,16 @@ impl Streams {
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
         let keeps_sending = request.extension::<KeepsSending>().is_some();
+        let mut on_sent = request.is_oneway().then(|| Delivery::on_sent(&request));
         let (started, mut pump) = self.start(request)?;
         let mut response = self.receive_buffer.response(started.response);
         let pumping = &mut pump;
         let head = poll_fn(move |cx| {
             pumping.take_if(|pump| pump.poll(cx).is_ready());
+            // The server reads one message of a line at a time. Later ones would only take the window from this one.
+            if let Some(on_sent) = on_sent.take_if(|_| pumping.is_none()) {
+                on_sent();
+            }
             Pin::new(&mut response).poll(cx)
         });
         let head = self.head(head.await, &started.pending, started.written_before)?;
@@ -80,15 +88,23 @@ impl Streams {
             self.check_long_metadata(&request)?;
         }
         let is_stream = request.body.is_stream();
+        let line = request
+            .is_oneway()
+            .then(|| self.id ^ u64::from(request.priority.number()));
         let (request, pending) = encode_request(request, &self.options, &self.origin)?;
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        if let Some(name) = line {
+            head.headers.insert(LINE, name.into());
+        }
         let (started, stream) = self.open(http::Request::from_parts(head, ()), pending)?;
         let mut pump = Pump::new(stream, body);
+        pump.awaits_room = line.is_some();
         // A single small message is passed on at once. If the pump must wait, the caller polls it again with its own waker.
         let is_sent = !is_stream
             && pump
                 .poll(&mut Context::from_waker(Waker::noop()))
                 .is_ready();
+
         Ok((started, (!is_sent).then(|| Box::new(pump))))
     }
 

@@ -21,7 +21,8 @@ use super::{
 };
 
 use crate::{
-    call::{KeepsSending, Loan, Peer, Request, Response, lend},
+    call::{Delivery, KeepsSending, Loan, Peer, Request, Response, lend},
+    connection::Destination,
     dispatch::Dispatch,
     status::Result,
     transport::grpc::protocol::{
@@ -65,7 +66,7 @@ impl<S> Grpc<S> {
             service,
             options: Arc::default(),
             origin: Origin::default(),
-            oneway: Arc::default(),
+            oneway: OnewayCalls::new(Destination::default()),
             confirmed: Confirmed::default(),
             is_in_process: false,
         }
@@ -118,7 +119,8 @@ where
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     async fn call(self, request: Request) -> Result<Response> {
-        let (streams, unsent) = (request.body.is_stream(), request.unsent.clone());
+        let (streams, unsent) = (request.body.is_stream(), request.attempt.unsent.clone());
+        let on_sent = Delivery::on_sent(&request);
         let caller = self.is_in_process.then(|| Caller::of(&request));
         // The requests of a remote caller report its cancellation themselves.
         let keeps_sending = request.extension::<KeepsSending>().is_some()
@@ -143,8 +145,9 @@ where
         } else {
             (request.map(TonicBody::new), None)
         };
-        let response = service
-            .call(request)
+        let response = service.call(request);
+        on_sent();
+        let response = response
             .await
             .map_err(|error| status::of_error(error, pending.path(), Sent::Maybe))?;
         if let Some(end) = end.take_if(|_| keeps_sending) {
@@ -169,7 +172,7 @@ where
         let this = self.clone();
         let call = |request: Request| async move {
             let head = (request.method.clone(), request.metadata.clone());
-            let refused = request.executions.send();
+            let refused = request.attempt.executions.send();
             let mut status = match this.clone().call(request).await {
                 Ok(response) => return Ok(response),
                 Err(status) => status,

@@ -209,6 +209,8 @@ pub(crate) struct Pump<B: HttpBody<Data: Buf>> {
     /// A chunk that waits for flow-control capacity, and whether it is the last chunk.
     waiting: Option<(B::Data, bool)>,
     started: bool,
+    /// Whether the pump completes only when the peer has room for all data. `h2` itself takes a chunk of any size.
+    pub(crate) awaits_room: bool,
 }
 
 impl<B> Pump<B>
@@ -222,6 +224,7 @@ where
             body,
             waiting: None,
             started: false,
+            awaits_room: false,
         }
     }
 
@@ -261,8 +264,13 @@ where
                 let Some((chunk, last)) = self.waiting.take() else {
                     continue;
                 };
-                if self.send(chunk, last) {
+                let holds_end = last && mem::take(&mut self.awaits_room);
+                if self.send(chunk, last && !holds_end) {
                     return Poll::Ready(());
+                }
+                if holds_end {
+                    self.stream.reserve_capacity(1);
+                    self.waiting = Some((B::Data::default(), true));
                 }
                 continue;
             }

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use crate::{
     call::{Compression as Messages, Request, Response},
-    dispatch::{Dispatch, Layer, as_inner},
+    dispatch::{Dispatch, Layer},
     status::Result,
 };
 
@@ -94,5 +94,7 @@ impl<D: Dispatch> Dispatch for Compressing<D> {
         self.inner.dispatch(request)
     }
 
-    as_inner!();
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
 }

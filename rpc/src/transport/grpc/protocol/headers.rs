@@ -26,6 +26,9 @@ pub(crate) const GRPC_DETAILS: HeaderName = HeaderName::from_static("grpc-status
 /// Priority of a call, if it differs from the priority of its method: `bulk`, `normal`, `high` or `critical`. Any client may send it.
 pub(crate) const PRIORITY: HeaderName = HeaderName::from_static("blixard-priority");
 
+/// Names the one-way calls of one client and priority, which a server begins in the order of their headers.
+pub(crate) const LINE: HeaderName = HeaderName::from_static("blixard-line");
+
 /// Marks a status of a call that no handler has seen. See [`Status::was_accepted`](crate::Status::was_accepted).
 pub(crate) const NOT_ACCEPTED: HeaderName = HeaderName::from_static("blixard-not-accepted");
 
@@ -39,7 +42,7 @@ pub(crate) const ERROR_TYPE: HeaderName = HeaderName::from_static("blixard-error
 pub(crate) const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Headers that are not metadata, in addition to the names that [`Metadata`] reserves.
-static OWN: [HeaderName; 10] = [
+static OWN: [HeaderName; 11] = [
     GRPC_STATUS,
     GRPC_TIMEOUT,
     GRPC_ENCODING,
@@ -47,6 +50,7 @@ static OWN: [HeaderName; 10] = [
     GRPC_MESSAGE,
     GRPC_DETAILS,
     PRIORITY,
+    LINE,
     NOT_ACCEPTED,
     SCHEMA,
     ERROR_TYPE,

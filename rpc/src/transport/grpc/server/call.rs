@@ -26,8 +26,8 @@ use crate::{
     admission::Accounts,
     admission::{Account, Quota},
     agreement::{Claim, Claimed},
-    call::Subscribed,
     call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
+    call::{Subscribed, Ticket},
     codec::Codec,
     dispatch::Dispatch,
     metadata::Metadata,
@@ -210,6 +210,9 @@ where
     let mut request = head.into_request(peer, Body::empty());
     if let Some(subscribed) = parts.extensions.remove::<Subscribed>() {
         request.set_extension(subscribed);
+    }
+    if let Some(ticket) = parts.extensions.remove::<Arc<Ticket>>() {
+        request.set_extension(ticket);
     }
     if !parts.extensions.is_empty() {
         request.set_extension(parts.extensions);

@@ -433,7 +433,10 @@ impl ConnectionContext {
         B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        if let Some(status) = refusal {
+        // This service is outside of the router, whose last check it must repeat. A request of another HTTP server has no session.
+        if let Some(status) =
+            refusal.or_else(|| self.router.extensions.get::<Session>()?.check_alive().err())
+        {
             return refused(&status).map(ResponseBody::Router);
         }
         let mut request = request.map(|mut body| {

@@ -1,7 +1,7 @@
 //! Serves HTTP/2 connections: accepts their calls, drains and closes them. The module `respond` runs the calls.
 
 use std::{
-    collections::VecDeque,
+    collections::{HashMap, VecDeque},
     future::poll_fn,
     io,
     pin::pin,
@@ -18,7 +18,7 @@ use h2::{
     Reason,
     server::{Connection, SendResponse},
 };
-use http::header::CONTENT_TYPE;
+use http::{HeaderValue, header::CONTENT_TYPE};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::oneshot,
@@ -41,12 +41,13 @@ use crate::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
             ReceivedBody as _, RecvBody, SilenceMonitor, Windows, server_builder,
         },
-        protocol::headers::{find, is_grpc},
+        protocol::headers::{LINE, find, is_grpc},
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
         tcp::Tcp,
     },
 };
 use crate::{
+    call::{InLine, Line},
     platform,
     server::{Order, Schedule, Turn},
 };
@@ -147,6 +148,7 @@ where
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
     let mut schedule = Schedule::new(Order::BeforeOneway);
+    let mut lines = HashMap::new();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
@@ -196,7 +198,7 @@ where
         select! {
             accepted = accepted => match accepted {
                 Some(Ok(())) => {
-                    start_batch(&mut batch, &connection, &mut shutdown, &mut schedule);
+                    start_batch(&mut batch, &connection, &mut shutdown, &mut schedule, &mut lines);
                 }
                 Some(Err(error)) => {
                     broke(&connection, &error);
@@ -245,19 +247,25 @@ fn start_batch(
     connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
     schedule: &mut Schedule,
+    lines: &mut HashMap<HeaderValue, Line>,
 ) {
     let (begun, accounts) = (platform::Instant::now(), &connection.accounts);
     while let Some((mut request, respond)) = batch.pop_front() {
+        let router = &connection.router;
+        let method = router.resolve(request.uri().path());
+        let may_be_oneway =
+            method.is_none_or(|it| it.oneway) && connection.tonic_service(&request).is_none();
+        let in_line = may_be_oneway
+            .then(|| join_line(lines, &mut request))
+            .flatten();
         if let Some(until) = shutdown.on_call() {
             request.body_mut().may_stall();
             let connection = Arc::clone(connection);
             platform::spawn(async move {
                 sleep_until(until).await;
-                serve_call(connection, request, respond, false).await;
+                serve_call(connection, request, respond, false, in_line).await;
             });
         } else {
-            let router = &connection.router;
-            let method = router.resolve(request.uri().path());
             // A single request is read as soon as its call begins.
             if !is_grpc(find(request.headers(), &CONTENT_TYPE))
                 || method.is_none_or(|it| it.oneway || it.shape.client_streams())
@@ -274,6 +282,7 @@ fn start_batch(
                 request,
                 respond,
                 wakes_worker,
+                in_line,
             ));
             if let Some(turn) = turn {
                 turn.spawn(|| call, || true);
@@ -291,6 +300,21 @@ fn start_batch(
         }
     }
     schedule.end_batch();
+}
+
+/// Adds a one-way call to the line that its client names. Behind a proxy, many clients share a connection, and must not wait for each other.
+fn join_line(
+    lines: &mut HashMap<HeaderValue, Line>,
+    request: &mut http::Request<RecvBody>,
+) -> Option<InLine> {
+    let name = request.headers_mut().remove(LINE)?;
+    if lines.len() == lines.capacity() {
+        lines.retain(|_, it| !it.is_empty());
+        lines.reserve(lines.len());
+    }
+    let in_line = lines.entry(name).or_default().join();
+    request.extensions_mut().insert(Arc::clone(&in_line.0));
+    Some(in_line)
 }
 
 /// Time after which completed responses no longer wait for the other handlers of their batch.

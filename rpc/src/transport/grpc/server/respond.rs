@@ -19,12 +19,12 @@ use super::{
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
 };
 
-use crate::platform::wake_worker;
 use crate::transport::grpc::{
     http2::{Pump, RecvBody},
     protocol::headers::find,
     socket::LINGER,
 };
+use crate::{call::InLine, platform::wake_worker};
 
 /// Admits a call of any kind, and returns the future that runs it.
 pub(super) fn serve_call(
@@ -32,6 +32,7 @@ pub(super) fn serve_call(
     mut request: http::Request<RecvBody>,
     mut respond: SendResponse<Chunk>,
     wakes_worker: bool,
+    in_line: Option<InLine>,
 ) -> impl Future<Output = ()> {
     // The place is held until the response was sent.
     let (call, refusal) = InFlight::begin(&connection, request.uri().path());
@@ -51,9 +52,16 @@ pub(super) fn serve_call(
         if wakes_worker {
             wake_worker().await;
         }
+        let answer = match &in_line {
+            Some(InLine(ticket)) => {
+                Box::pin(async move { ticket.in_order(pin!(answer)).await }).left_future()
+            }
+            None => answer.right_future(),
+        };
         let mut sending = unless_ended(&connection, &mut respond, &call, answer)
             .await
             .and_then(|response| send_head(&mut respond, response, &call));
+        drop(in_line);
         if let Some((pump, deadline)) = &mut sending {
             send(&connection, pump, *deadline, &call).await;
         }

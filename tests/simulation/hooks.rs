@@ -1,0 +1,150 @@
+//! Logins and one-way calls behind the layers of a user.
+
+use std::sync::{Arc, Mutex};
+
+use blixard_rpc::{
+    Channel, Code, Layer, Memory, Router,
+    call::Request,
+    connect, iroh_service,
+    middleware::{Limit, Next, from_fn},
+    serve,
+    testing::{Simulation, simulate},
+};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    time::sleep,
+};
+
+use crate::{
+    fleet::{Desk as _, DeskClient, desk},
+    settings::{MS, SECOND},
+};
+
+#[iroh_service]
+pub trait Log {
+    #[rpc(oneway)]
+    async fn append(&self, number: u32);
+}
+
+#[derive(Default)]
+struct Lines(Mutex<Vec<u32>>);
+
+impl Log for Lines {
+    async fn append(&self, number: u32) {
+        self.0.lock().unwrap().push(number);
+    }
+}
+
+fn one_at_a_time() -> impl Layer {
+    let places = Arc::new(Semaphore::new(1));
+    from_fn(move |request: Request, next: Next| {
+        let places = Arc::clone(&places);
+        async move {
+            let _place = places.acquire_many((!request.is_hook()).into()).await;
+            next.run(request).await
+        }
+    })
+}
+
+fn slow(sim: Simulation) -> impl Layer {
+    from_fn(move |request: Request, next: Next| {
+        let wait = sleep(MS * sim.random(0..50) as u32);
+        async {
+            wait.await;
+            next.run(request).await
+        }
+    })
+}
+
+#[test]
+fn slow_layers_cost_no_rate_and_a_semaphore_behind_them_no_call() {
+    for case in 0..15 {
+        simulate(case, async |sim| {
+            let (lines, has_semaphore) = (Arc::<Lines>::default(), matches!(case % 5, 0 | 4));
+            let router = Router::from(LogServer::from_arc(Arc::clone(&lines)));
+            let router = if case % 5 == 4 {
+                router.layer(Limit::new("wide", 100))
+            } else {
+                router
+            };
+            let router = if has_semaphore {
+                router.layer(one_at_a_time())
+            } else {
+                router
+            }
+            .layer(slow(sim.clone()));
+            let router = match case % 5 {
+                1 => Router::new().fallback(router),
+                2 => Router::new().add_dispatch(LogService::descriptor(), router),
+                _ => router,
+            };
+            let server = serve(router.clone())
+                .bind("any:1")
+                .grpc("any:80")
+                .spawn()
+                .await?;
+            let log = LogClient::new(match case / 5 {
+                0 => connect(server.ticket()).await?,
+                1 => connect("http://test:80").await?,
+                _ => Channel::new(Memory::new(router)),
+            });
+            for is_stuck in [has_semaphore, false] {
+                for number in 0..40 {
+                    log.append(number).await;
+                }
+                assert_eq!(
+                    log.flush().await.err().map(|it| it.code()),
+                    is_stuck.then_some(Code::Aborted)
+                );
+                let lines = std::mem::take(&mut *lines.0.lock().unwrap());
+                assert_eq!((lines.len(), lines.is_sorted()), (40, !is_stuck));
+            }
+            assert!(has_semaphore || sim.elapsed() < 200 * MS);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn each_connection_ends_the_subscription_of_the_previous_login() {
+    simulate(1, async |sim| {
+        let hub = sim.host("hub");
+        let server = hub.run(serve(desk()).spawn()).await?;
+        let (kept, mut subscriptions) = mpsc::unbounded_channel();
+        let login = async move |to| {
+            DeskClient::new(to)
+                .ticks()
+                .await
+                .map(|it| kept.send(it).unwrap())
+        };
+        let client = DeskClient::new(
+            connect(server.ticket())
+                .layer(one_at_a_time())
+                .on_connect(login)
+                .lazy()
+                .await?,
+        );
+        for _ in 0..3 {
+            client.wait(1).await?;
+            assert_eq!(hub.connections(), 1);
+            sim.partition(&hub, &sim.host("test"));
+            sleep(6 * SECOND).await;
+            sim.heal();
+        }
+        drop(client);
+        for _ in 0..3 {
+            assert_eq!(
+                subscriptions
+                    .recv()
+                    .await
+                    .unwrap()
+                    .collect()
+                    .await
+                    .unwrap_err()
+                    .code(),
+                Code::FailedPrecondition
+            );
+        }
+        Ok(())
+    });
+}
