@@ -121,7 +121,7 @@ impl Worker {
                 format!("1: call {id} has lost its metadata")
             });
             cx.set_header("head", id.to_string())
-                .and(cx.set_trailer("tail", id.to_string()))
+                .and_then(|()| cx.set_trailer("tail", id.to_string()))
                 .unwrap();
         }
         let step = ledger
@@ -129,7 +129,7 @@ impl Worker {
             .moods
             .get(node)
             .copied()
-            .or(plan.steps.get(earlier.len()).copied())
+            .or_else(|| plan.steps.get(earlier.len()).copied())
             .unwrap_or(Step::Answer);
         let step = if ledger.sickness(*node).0 {
             Step::Fail(Code::Unavailable)

@@ -218,7 +218,7 @@ impl Call {
             enter(self.extensions())?;
             Ticket::pass_after_start(ticket, pin!(handler(request))).await;
             // The empty message is the encoding of `google.protobuf.Empty`. Only gRPC sends it.
-            order.and(self.finish(Bytes::new()))
+            order.and_then(|()| self.finish(Bytes::new()))
         }
     }
 

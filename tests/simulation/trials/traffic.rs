@@ -281,7 +281,7 @@ pub async fn deadline_layer(sim: &Simulation) -> Rig {
         deadline: rig
             .pick(&[None, Some(SECOND), Some(2500 * MS), Some(9 * SECOND)])
             .filter(|_| has_layer)
-            .or((!has_layer).then_some(SECOND)),
+            .or_else(|| (!has_layer).then_some(SECOND)),
         ..rig.lasting(30 * SECOND)
     });
     let stream = caller.burst(has_layer.into(), || Plan {
