@@ -69,7 +69,11 @@ impl Caller {
                     &ledger.settings,
                 )
             });
-            ledger.check(is_planned || has_cause, || {
+            // A dual channel follows its service only with the requests that it has kept.
+            let is_beyond_replay = status.metadata().get("blixard-carried-by").is_some()
+                && call.plan.shape.uploads()
+                && call.plan.request_bytes * call.plan.items as usize > 256 << 10;
+            ledger.check(is_planned || has_cause || is_beyond_replay, || {
                 format!("5: call {id} ends with {status:?}, which {faults:?} cannot cause")
             });
         } else {

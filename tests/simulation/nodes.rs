@@ -7,7 +7,7 @@ use blixard_rpc::{
     Channel, Group, Layer as _, Router, SizeLimits,
     call::Request,
     connect,
-    middleware::{Allow, Authorize, Measure, Next, Retry, Trace, from_fn},
+    middleware::{Allow, Authorize, FromTower, Measure, Next, Retry, Trace, from_fn, from_tower},
     observe::Metrics,
     peers::{ConnectedPeers, PeerEvent, Session},
     runner::{Carry, Migration, MigrationStrategy},
@@ -16,6 +16,7 @@ use blixard_rpc::{
 };
 
 use tokio::time::{sleep, timeout};
+use tower::timeout::TimeoutLayer;
 
 use crate::{
     guard::{DoorServer, Guard, log_in},
@@ -226,7 +227,7 @@ pub fn members(ledger: &Ledger, style: Style, all: &[Server]) -> (Vec<Node>, Vec
 
 /// Returns a new handle with a random layer, or the channel itself.
 pub fn layered(ledger: &Ledger, channel: Channel, metrics: &Metrics) -> Channel {
-    match ledger.below(6) {
+    match ledger.below(8) {
         0 => Channel::new(Retry::new().layer(channel)),
         1 => Channel::new(Measure::client(metrics).layer(channel)),
         2 => {
@@ -245,8 +246,15 @@ pub fn layered(ledger: &Ledger, channel: Channel, metrics: &Metrics) -> Channel 
                 .retry_budget(100, 0.5)
                 .layer(channel)
         }
+        3 => Channel::new(Trace::client().layer(channel)),
+        4 => patient_tower().layer(channel),
         _ => channel,
     }
+}
+
+/// Returns a layer of tower that no call reaches the limit of.
+fn patient_tower() -> FromTower<TimeoutLayer> {
+    from_tower(TimeoutLayer::new(3600 * SECOND))
 }
 
 pub async fn open<T: 'static>(
@@ -298,6 +306,9 @@ pub fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
         .into_iter()
         .fold(router, Router::layer);
     router = settings.deadline.into_iter().fold(router, Router::layer);
+    if ledger.one_in(5) {
+        router = router.layer(patient_tower());
+    }
     if settings.has_slow_layer {
         router =
             router

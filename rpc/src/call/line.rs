@@ -137,19 +137,15 @@ impl Ticket {
             call.reached += 1;
             point = call.reached;
         });
-        let turn = || {
-            self.until(move |state, previous| {
-                previous.is_none_or(|it| it.left >= point && !state.is_one_by_one)
-            })
+        let has_turn = |state: &State, previous: Option<&Call>| {
+            previous.is_none_or(|it| it.left >= point && !state.is_one_by_one)
         };
         // Behind the first point, this call may hold a place for which the previous one waits.
-        while point > 1
-            && Handle::try_current().is_ok()
-            && Box::pin(timeout(STALLED_AFTER, turn())).await.is_err()
-        {
-            self.overtake();
+        if point > 1 {
+            Box::pin(self.wait_or_overtake(has_turn)).await;
+        } else {
+            self.until(has_turn).await;
         }
-        turn().await;
         let first = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
         self.change(|call| call.left = call.left.max(point));
         match first {
@@ -169,12 +165,8 @@ impl Ticket {
             .until(|_, previous| previous.is_none_or(is_in_layers))
             .await
         {
-            let arrived = self.until(|_, previous| !previous.is_some_and(is_in_layers));
-            if Handle::try_current().is_err() {
-                arrived.await;
-            } else if timeout(STALLED_AFTER, arrived).await.is_err() {
-                self.overtake();
-            }
+            self.wait_or_overtake(|_, previous| !previous.is_some_and(is_in_layers))
+                .await;
         }
         if lock(&self.line.0).overtaken.contains(&self.number) {
             return Err(Status::aborted(
@@ -182,6 +174,17 @@ impl Ticket {
             ));
         }
         Ok(())
+    }
+
+    /// Waits like [`until`](Self::until), but overtakes the calls that stall. Without a runtime there is no timer.
+    async fn wait_or_overtake(&self, is_met: impl Fn(&State, Option<&Call>) -> bool + Copy) {
+        if Handle::try_current().is_err() {
+            self.until(is_met).await;
+            return;
+        }
+        while timeout(STALLED_AFTER, self.until(is_met)).await.is_err() {
+            self.overtake();
+        }
     }
 
     /// Stops waiting for the earlier calls that are still in the layers.

@@ -71,8 +71,9 @@ struct Towered<S> {
 #[derive(Clone, Default)]
 struct Onward(Arc<std::sync::Mutex<Vec<Weak<Channel>>>>);
 
-/// Follows a request to another task, as in tower's `Buffer`.
-struct Entered(Arc<Channel>);
+/// Follows a request to another task, as in tower's `Buffer`. It ends up in the context of
+/// the handler, and a service that keeps a context must not keep itself alive.
+struct Entered(Weak<Channel>);
 
 tokio::task_local! {
     /// Follows a task to another request, as in tower's `Retry`.
@@ -81,7 +82,13 @@ tokio::task_local! {
 
 impl Dispatch for Onward {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        let entered = request.extension::<Entered>().map(|it| Arc::clone(&it.0));
+        let entered = request
+            .extension::<Entered>()
+            .map(|it| {
+                it.0.upgrade()
+                    .ok_or_else(|| Status::cancelled("the caller has dropped its channel"))
+            })
+            .transpose()?;
         let inner = entered
             .or_else(|| ENTERED.try_with(Arc::clone).ok())
             .or_else(|| {
@@ -111,7 +118,7 @@ where
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         let check = request.attempt.executions.watch();
         let mut expiry = Expiry::new(request.method.clone(), Side::Queue, request.deadline, None)?;
-        request.set_extension(Entered(Arc::clone(&self.inner)));
+        request.set_extension(Entered(Arc::downgrade(&self.inner)));
         let begin = async {
             let mut service = self.shared.service.lock().await;
             poll_fn(|cx| service.poll_ready(cx)).await.map_err(status)?;

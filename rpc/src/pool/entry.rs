@@ -336,7 +336,8 @@ impl<C: Connect> Entry<C> {
             attempt,
             answered: false,
             has_failed: None,
-            waiting: (None, None),
+            waits_since: None,
+            deadline: None,
             is_stream: false,
             connection,
         }
@@ -618,8 +619,10 @@ pub(super) struct Lease<C: Connect> {
     answered: bool,
     /// Whether the server has failed the call. `None` if the call was cancelled.
     pub(super) has_failed: Option<bool>,
-    /// The beginning and the deadline of a call that waits for its server. A call that times out is cancelled by its caller.
-    pub(super) waiting: (Option<Instant>, Option<Instant>),
+    /// The beginning of a call that waits for the answer of its server.
+    pub(super) waits_since: Option<Instant>,
+    /// The deadline of such a call. A call that times out is cancelled by its caller.
+    pub(super) deadline: Option<Instant>,
     is_stream: bool,
     pub(super) connection: C::Connection,
 }
@@ -692,12 +695,12 @@ impl<C: Connect> Drop for Lease<C> {
         if self.attempt != state.slot.attempt() {
             return;
         }
-        match (self.has_failed, self.waiting) {
-            (_, (_, Some(deadline))) if Instant::now() >= deadline => {
+        match (self.has_failed, self.waits_since) {
+            _ if self.deadline.is_some_and(|it| Instant::now() >= it) => {
                 state.outlier.end(true, Instant::now)
             }
             (Some(has_failed), _) => state.outlier.end(has_failed, Instant::now),
-            (None, (Some(since), _)) => state.outlier.given_up(since, Instant::now()),
+            (None, Some(since)) => state.outlier.given_up(since, Instant::now()),
             (None, _) => {}
         }
     }

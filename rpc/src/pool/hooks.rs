@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    call::{Body, BodyStream, Codec, Delivery, Hook, Origin, Request, Response},
+    call::{Batch, Body, BodyStream, Codec, Delivery, Hook, Origin, Request, Response},
     connection::{ChannelState, Destination},
     dispatch::{BoxFuture, Channel, Dispatch, Refused},
     metadata::Metadata,
@@ -204,12 +204,26 @@ struct Responses {
     _owner: Lent,
 }
 
-impl BodyStream for Responses {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+impl Responses {
+    fn poll<T>(
+        &self,
+        cx: &mut Context<'_>,
+        read: impl FnOnce(&mut Body, &mut Context<'_>) -> Poll<Option<Result<T>>>,
+    ) -> Poll<Option<Result<T>>> {
         let mut stream = lock(&self.stream);
         let (body, reader) = stream.as_mut().ok_or_else(ended)?;
         reader.clone_from(cx.waker());
-        body.poll_next(cx)
+        read(body, cx)
+    }
+}
+
+impl BodyStream for Responses {
+    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        self.poll(cx, Body::poll_next)
+    }
+
+    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
+        self.poll(cx, Body::poll_batch)
     }
 
     fn trailers(self: Pin<&mut Self>) -> Metadata {

@@ -107,3 +107,17 @@ const EJECTION: Backoff = Backoff {
 
 /// Time in which a healthy member answers a new connection, a health check or a call.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn more_than_one_failure_in_five_ejects() {
+        for (period, is_ejected) in [(4, true), (5, false)] {
+            let (mut outlier, now) = (Outlier::default(), Instant::now());
+            (0..100).for_each(|call| outlier.end(call % period == 0, || now));
+            assert_eq!(outlier.is_avoided(now), is_ejected);
+        }
+    }
+}

@@ -125,10 +125,8 @@ impl<C: Connect> Policy for Attempts<'_, C> {
         }
         if target.is_balanced() {
             // A stream can be quiet for a good reason, so only its deadline blames the server.
-            lease.waiting = (
-                (!request.body.is_stream()).then(Instant::now),
-                request.deadline,
-            );
+            lease.waits_since = (!request.body.is_stream()).then(Instant::now);
+            lease.deadline = request.deadline;
         }
         let answer = loop {
             match lease.connection.dispatch(kept.copy()).await {
@@ -141,7 +139,8 @@ impl<C: Connect> Policy for Attempts<'_, C> {
             Ok(mut response) => {
                 lease.answered();
                 lease.has_failed = Some(false);
-                lease.waiting = (None, lease.waiting.1.filter(|_| response.body.is_stream()));
+                lease.waits_since = None;
+                lease.deadline = lease.deadline.filter(|_| response.body.is_stream());
                 target.throttle.succeeded();
                 if response.body.is_stream() {
                     response.body = Body::stream(Responses {
@@ -215,7 +214,7 @@ impl<C: Connect> Responses<C> {
         let polled = poll(&mut self.body);
         match &polled {
             Poll::Ready(Some(Err(status))) => self.lease.has_failed = Outlier::is_failure(status),
-            Poll::Ready(_) => self.lease.waiting = (None, None),
+            Poll::Ready(_) => self.lease.deadline = None,
             Poll::Pending => {}
         }
         polled

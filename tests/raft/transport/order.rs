@@ -8,19 +8,19 @@ use std::{
     time::Duration,
 };
 
-use blixard_harness::net::soon;
+use blixard_harness::net::{endpoint, soon};
 use blixard_raft_transport::{
-    Ask, Class, Event, Member, Network, OutgoingSnapshot, Purpose, RaftMessage, SendError,
+    Ask, Class, Event, Groups, Member, Network, OutgoingSnapshot, Purpose, RaftMessage, SendError,
     Standing, Transport, TransportConfig,
 };
 use blixard_rpc::{
-    Channel, Dispatch, Priority, Result, Status,
+    Channel, Dispatch, Priority, Result, Router, Status,
     call::{Request, Response},
-    transport::iroh::{EndpointAddr, SecretKey},
+    transport::iroh::{EndpointAddr, IrohConnector, IrohServer, SecretKey},
 };
 use futures_util::{FutureExt as _, stream};
 
-use super::nodes::{Cluster, NAME, Over, WITHIN, lock, numbered};
+use super::nodes::{Cluster, NAME, Over, Recorder, WITHIN, lock, numbered};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_election_overtakes_a_blocked_log() {
@@ -52,6 +52,50 @@ async fn an_election_overtakes_a_blocked_log() {
         soon(engine.until(|delivered| delivered.len() >= 202)).await;
         let expected: Vec<u64> = (0..200).collect();
         assert_eq!(engine.numbers(Class::LogAppend), expected, "{over:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_election_overtakes_the_blocked_logs_of_other_groups() {
+    let nodes = Cluster::default().start(Over::Iroh, 1).await;
+    let (groups, endpoint) = (Groups::new(), endpoint().await);
+    let network = Network::new().iroh(IrohConnector::new(endpoint.clone()));
+    let receiver = Transport::new(TransportConfig::new(NAME, 2), network).unwrap();
+    let server = IrohServer::new(Router::new().add(groups.server())).spawn(endpoint);
+    let all = Vec::from_iter((0..8).map(|number| {
+        let pair = [(&nodes[0].transport, 1), (&receiver, 2)].map(|(first, id)| {
+            let group = first
+                .group(TransportConfig::new(format!("g{number}"), id))
+                .unwrap();
+            group
+                .set_members([nodes[0].member.clone(), Member::new(2).iroh(server.peer())])
+                .unwrap();
+            group
+        });
+        let engine = Arc::new(Recorder::default());
+        engine.log_paused.send_replace(true);
+        groups.add(&pair[1], Arc::clone(&engine)).unwrap();
+        (pair[0].peer(2).unwrap(), engine, pair)
+    }));
+    for (peer, ..) in &all[1..] {
+        for n in 0..100 {
+            peer.send(Class::LogAppend, numbered(n, 64 * 1024)).unwrap();
+        }
+    }
+    // The logs fill their windows during these votes.
+    for _ in 0..200 {
+        soon(all[0].0.vote(RaftMessage::new(1, "x"), WITHIN))
+            .await
+            .unwrap();
+    }
+    assert!(
+        all.iter()
+            .all(|it| it.1.numbers(Class::LogAppend).is_empty())
+    );
+    all.iter()
+        .for_each(|it| _ = it.1.log_paused.send_replace(false));
+    for (_, engine, _) in &all[1..] {
+        soon(engine.until(|delivered| delivered.len() == 100)).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blixard_rpc::{Code, testing::Simulation};
+use blixard_rpc::{Code, connect, testing::Simulation};
 use tokio::time::{sleep, timeout};
 
 use super::rig::{PLAIN, Rig};
@@ -11,7 +11,7 @@ use crate::{
     causes::Kind,
     ledger::Hook,
     nodes::Style,
-    plan::{Shape, Step},
+    plan::{Plan, Shape, Step},
     settings::{MS, SECOND},
 };
 
@@ -159,6 +159,11 @@ pub async fn unready_member(sim: &Simulation) -> Rig {
     {
         assert_eq!(rig.nodes(call.is_within(Code::Ok, ..SECOND / 2).id), [1]);
     }
+    if fault == 2 && hook == Hook::Admit {
+        // A client that balances over a name relies on the handshake alone.
+        let connecting = rig.host().run(connect(rig.target(0, true)).into_future());
+        timeout(SECOND, Box::pin(connecting)).await.unwrap_err();
+    }
     if fault == 3 {
         // The refusal of one member is not the answer of the group.
         rig.shut_down(1).await.unwrap();
@@ -260,5 +265,35 @@ pub async fn membership(sim: &Simulation) -> Rig {
         .iter()
         .for_each(|it| _ = it.is_as_planned());
     rig.heal();
+    rig
+}
+
+/// Callers that drop their calls also eject a member that hangs. A server calls its group with its own key.
+pub async fn impatient_member(sim: &Simulation) -> Rig {
+    let rig = Rig::cold(sim, PLAIN, |it| (it.servers, it.has_logins) = (2, false)).await;
+    let own = blixard_rpc::serve(blixard_rpc::Router::new()).key(rig.host().key());
+    let own = rig.host().run(own.spawn()).await.unwrap();
+    let group = rig
+        .host()
+        .run(
+            own.connect_group([0, 1].map(|it| rig.target(it, false)))
+                .lazy(),
+        )
+        .await
+        .unwrap();
+    let caller = rig.forward().through(group.channel());
+    rig.facts().moods.insert(0, Step::Hang);
+    let plan = || Plan {
+        cancel_after: Some(900 * MS),
+        ..Shape::Once.quick()
+    };
+    let calls = caller.steadily(90, SECOND, plan).ended().await;
+    assert!(
+        hits(&calls[60..]).len() <= 5,
+        "a member that hangs gets calls at {:?}",
+        hits(&calls)
+    );
+    assert_eq!(rig.nodes[1].peers.sessions()[0].peer(), &rig.names()[0]);
+    own.shutdown().await;
     rig
 }

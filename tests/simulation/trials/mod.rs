@@ -41,13 +41,13 @@ pub const ROUND: u64 = NAMES.len() as u64 + 4;
 trials! {
     traffic: mixed_calls sizes backpressure priorities nested_calls deadline_layer;
     limits: connection_places server_places limit_layer connections memory;
-    outages: silence lost_connection quiet_connection;
+    outages: silence lost_connection quiet_connection long_outage;
     handlers: conversation producers inheritance options;
     rights: permissions own_calls roles;
     ending: shutdown restart revocation close aged_connections;
     connecting: locked_door absent_server idle_connection small_pool states;
     retries: repetitions replay hedging budget;
-    oneway: order stalled_peer;
-    groups: sick_member unready_member membership;
+    oneway: order stalled_peer undelivered;
+    groups: sick_member unready_member membership impatient_member;
     dual: migration failover flapping;
 }

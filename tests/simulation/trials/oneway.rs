@@ -6,6 +6,7 @@ use tokio::time::{sleep, timeout};
 use super::rig::{DIRECT, DUAL, Rig};
 use crate::{
     caller::SLACK,
+    causes::Kind,
     nodes::Style,
     plan::{Plan, Shape},
     settings::{MS, SECOND},
@@ -169,5 +170,33 @@ pub async fn stalled_peer(sim: &Simulation) -> Rig {
         Code::DeadlineExceeded
     );
     caller.channel.flush().await.unwrap_err();
+    rig
+}
+
+/// A burst waits for the server instead of failing. Calls that cannot leave end at their deadline, and so does their `flush`.
+pub async fn undelivered(sim: &Simulation) -> Rig {
+    let rig = Rig::warm(sim, DIRECT, |_| {}).await;
+    let caller = rig.caller();
+    if rig.one_in(8) {
+        let burst = async {
+            for _ in 0..1100 {
+                caller.make(Shape::Post.quick()).await;
+            }
+            caller.channel.flush().await
+        };
+        rig.hosts[caller.from].run(Box::pin(burst)).await.unwrap();
+    }
+    rig.partition(&rig.hosts[0], rig.host());
+    drop(rig.trouble([0, 1], Kind::Silence));
+    sleep(SECOND * rig.pick(&[0, 7])).await;
+    caller
+        .burst(3, || Shape::Post.quick().within(SECOND))
+        .ended()
+        .await;
+    timeout(SECOND + SLACK, caller.channel.flush())
+        .await
+        .unwrap()
+        .unwrap_err();
+    rig.heal();
     rig
 }

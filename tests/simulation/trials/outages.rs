@@ -237,3 +237,21 @@ pub async fn quiet_connection(sim: &Simulation) -> Rig {
         .is_within(Code::Unavailable, 10 * SECOND..);
     rig
 }
+
+/// A call that begins during an outage waits for its end, although that takes several attempts to connect.
+pub async fn long_outage(sim: &Simulation) -> Rig {
+    let rig = Rig::warm(sim, &[Style::Iroh], |it| {
+        it.pool.connect_timeout = SECOND * sim.random(5..21) as u32
+    })
+    .await;
+    let busy = rig.forward().start(Shape::Once.taking(SECOND));
+    rig.partition(&rig.hosts[0], rig.host());
+    drop(rig.trouble([0, 1], Kind::Silence));
+    sleep(6 * SECOND).await;
+    let late = rig.forward().burst(2, || rig.shape().quick());
+    sleep(SECOND * rig.pick(&[8, 22])).await;
+    rig.heal();
+    late.each(|it| it.is_within(Code::Ok, ..).ran(1)).await;
+    busy.await.unwrap().is_within(Code::Ok, ..);
+    rig
+}

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::{
     config::GrpcConfig,
     protocol::{Inbound, Requests, encoding::Encoding, headers, status, timeout},
-    server::{MessageOptions, ServerState, open_http2, serve_http2},
+    server::{MessageOptions, ServerState, serve_http2},
 };
 use crate::{
     call::{BodyStream, Method, Peer},
@@ -138,16 +138,15 @@ pub fn serve(router: Router, chunks: Vec<Bytes>, max_message_bytes: usize) -> Ve
         sent: Arc::clone(&sent),
     };
     block_on(async {
-        if let Ok(opened) = open_http2(&shared, wire).await {
-            let peer = Peer::Address(SocketAddr::from(([127, 0, 0, 1], 1)));
-            serve_http2(
-                &shared,
-                opened,
-                peer,
-                (crate::call::HttpCaller::default(), None),
-            )
-            .await;
-        }
+        let peer = Peer::Address(SocketAddr::from(([127, 0, 0, 1], 1)));
+        // A failed handshake shows in the bytes that were sent.
+        let _ = serve_http2(
+            &shared,
+            wire,
+            peer,
+            (crate::call::HttpCaller::default(), None),
+        )
+        .await;
     });
     let sent = sent.lock().unwrap_or_else(PoisonError::into_inner);
     sent.clone()

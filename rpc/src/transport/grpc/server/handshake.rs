@@ -192,13 +192,17 @@ where
         });
         return Ok(());
     }
+    if !io.is_http2() {
+        // The handshake fails, and its bytes show the client which protocol this port speaks.
+        return Box::pin(http2::shake_hands(shared, io)).await.map(drop);
+    }
     // Clients of Unix sockets have no host name to send, and may send the path of the socket instead.
     let io = PathAuthority::new(io, matches!(peer, Peer::Unknown));
-    let connection = in_time(config.handshake_timeout, http2::open(shared, io)).await?;
+
     platform::spawn(async move {
         tracing::debug!(%peer, "a connection was opened");
-        http2::serve(open.shared(), connection, peer.clone(), socket).await;
-        tracing::debug!(%peer, "a connection ended");
+        let result = http2::serve(open.shared(), io, peer.clone(), socket).await;
+        tracing::debug!(%peer, ?result, "a connection ended");
         drop((place, accounts, open));
     });
     Ok(())

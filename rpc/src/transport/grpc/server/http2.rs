@@ -21,7 +21,6 @@ use h2::{
 use http::{HeaderValue, header::CONTENT_TYPE};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::oneshot,
     time::{sleep_until, timeout},
 };
 
@@ -52,61 +51,48 @@ use crate::{
     server::{Order, Schedule, Turn},
 };
 
-/// Performs the HTTP/2 handshake.
+/// Admits a connection, and serves its calls until the client closes it or stops responding, or until the server has drained it.
+///
+/// The handshake follows the admission. Clients count a connection as ready when the settings of the server arrive, so a client that
+/// balances over several addresses sends no calls to a server whose hook still runs.
 ///
 /// # Errors
-/// Returns an error if the client does not speak HTTP/2, or if the connection was lost.
-pub(crate) async fn open<I>(shared: &ServerState, io: I) -> io::Result<Opened<I>>
+/// Returns an error if the handshake fails.
+pub(crate) async fn serve<I>(
+    shared: &Arc<ServerState>,
+    io: I,
+    peer: Peer,
+    (socket, tcp): (HttpCaller, Option<Tcp>),
+) -> io::Result<()>
 where
     I: AsyncRead + AsyncWrite + Unpin,
 {
-    let receive_buffer = Arc::default();
-    let drains = Arc::default();
+    let (receive_buffer, drains) = (Arc::<ReceiveBuffer>::default(), Arc::default());
+    let buffer = Arc::clone(&receive_buffer);
+    let (connection, presence) =
+        ConnectionContext::new(shared, peer, socket, move || buffer.traffic().measured()).await;
     let (io, returned) = ReturnOnDrop::new(io);
     let io = Metered::new(DelayedPingAck::new(io, &drains), &receive_buffer);
-    let handshake = server_builder(&shared.config, shared.router.size_limits())
-        .handshake(Gather::new(io, &receive_buffer));
-    let h2 = handshake.await.map_err(io::Error::other)?;
-    Ok(Opened {
-        h2,
-        receive_buffer,
-        drains,
-        returned,
-    })
-}
-
-type Socket<I> = Gather<Metered<DelayedPingAck<ReturnOnDrop<I>>>>;
-
-/// A connection after the HTTP/2 handshake.
-pub(crate) struct Opened<I> {
-    h2: Connection<Socket<I>, Chunk>,
-    receive_buffer: Arc<ReceiveBuffer>,
-    /// Set when the server starts to drain the connection.
-    drains: Arc<AtomicBool>,
-    returned: oneshot::Receiver<I>,
-}
-
-/// Serves the calls of a connection until the client closes the connection or stops responding, or until the server has drained it.
-pub(crate) async fn serve<I>(
-    shared: &Arc<ServerState>,
-    opened: Opened<I>,
-    peer: Peer,
-    socket: (HttpCaller, Option<Tcp>),
-) where
-    I: AsyncRead + AsyncWrite + Unpin,
-{
-    let Opened {
-        h2,
-        receive_buffer,
-        drains,
-        returned,
-    } = opened;
-    let is_responding = serve_calls(shared, h2, &receive_buffer, &drains, peer, socket).await;
+    let h2 = Box::pin(shake_hands(shared, Gather::new(io, &receive_buffer))).await?;
+    let is_responding = serve_calls(shared, h2, &receive_buffer, &drains, connection, tcp).await;
+    drop(presence);
     if let Ok(io) = returned.await
         && is_responding
     {
         linger(io).await;
     }
+    Ok(())
+}
+
+/// Sends the settings of the server, and reads the preface of the client.
+pub(super) async fn shake_hands<I>(shared: &ServerState, io: I) -> io::Result<Connection<I, Chunk>>
+where
+    I: AsyncRead + AsyncWrite + Unpin,
+{
+    let handshake = server_builder(&shared.config, shared.router.size_limits()).handshake(io);
+    timeout(shared.config.handshake_timeout, handshake)
+        .await?
+        .map_err(io::Error::other)
 }
 
 /// Serves the calls of a connection. Returns `false` if the client has stopped responding.
@@ -115,8 +101,8 @@ async fn serve_calls<I>(
     mut h2: Connection<I, Chunk>,
     receive_buffer: &Arc<ReceiveBuffer>,
     drains: &AtomicBool,
-    peer: Peer,
-    (socket, tcp): (HttpCaller, Option<Tcp>),
+    connection: Arc<ConnectionContext>,
+    tcp: Option<Tcp>,
 ) -> bool
 where
     I: AsyncRead + AsyncWrite + Unpin,
@@ -128,9 +114,6 @@ where
             receive_buffer,
         ))
     });
-    let buffer = Arc::clone(receive_buffer);
-    let (connection, _presence) =
-        ConnectionContext::new(shared, peer, socket, move || buffer.traffic().measured()).await;
     if let (Some(keep_alive), Some(_)) = (&mut keep_alive, connection.session.activity()) {
         // Measures the round trip, also of a client that is never silent.
         keep_alive.ping();

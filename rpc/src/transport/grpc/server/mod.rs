@@ -28,11 +28,7 @@ pub(crate) use self::listener::bind;
 #[cfg(feature = "grpc-web")]
 pub use self::web::Origins;
 #[cfg(feature = "fuzzing")]
-pub(super) use self::{
-    call::MessageOptions,
-    http2::{open as open_http2, serve as serve_http2},
-    state::ServerState,
-};
+pub(super) use self::{call::MessageOptions, http2::serve as serve_http2, state::ServerState};
 pub(super) use self::{connection::answer_by_tonic, state::TonicService};
 pub use self::{
     grpc_server::{GrpcHandle, GrpcServer},
