@@ -137,6 +137,10 @@ mod macros;
 #[doc(hidden)]
 pub mod duration;
 
+// The crates above this one read their files with the same limits.
+#[doc(hidden)]
+pub use platform::small_file;
+
 // `link`, `proto` and `wire` are hidden only from the documentation. With a plain `doc(hidden)`, compiler errors would name their traits by
 // the path in `codegen`.
 pub mod backoff;

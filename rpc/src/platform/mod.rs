@@ -20,6 +20,7 @@ mod random;
     allow(unused, reason = "each transport uses a part")
 )]
 pub(crate) mod simulated;
+pub mod small_file;
 mod sync;
 pub(crate) mod task;
 mod workers;

@@ -12,6 +12,7 @@ use iroh::SecretKey;
 use crate::{
     platform::key_file,
     platform::random_u64,
+    platform::small_file,
     status::{Result, Status},
 };
 
@@ -28,9 +29,9 @@ pub fn load_or_create_key(path: impl AsRef<Path>) -> Result<SecretKey> {
     let failed = |why: &str| {
         Status::failed_precondition(format!("cannot use the key file {}: {why}", path.display()))
     };
-    let content = match fs::read(path) {
+    let content = match small_file::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            create(path).and_then(|()| fs::read(path))
+            create(path).and_then(|()| small_file::read(path))
         }
         content => content,
     };

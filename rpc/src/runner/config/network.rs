@@ -1,9 +1,10 @@
 //! Reads the keys of the section `iroh` that belong to a [`NetworkConfig`].
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use super::section::{FILE, Section};
 use crate::{
+    platform::small_file,
     status::{Result, Status},
     transport::iroh::{LivenessConfig, NetworkConfig, Reach, parse_relay},
 };
@@ -16,7 +17,7 @@ pub(super) fn network(section: &mut Section<'_>) -> NetworkConfig {
         let Some(path) = section.parsed::<PathBuf>(key, FILE) else {
             return;
         };
-        let content = fs::read(&path).map_err(Status::from);
+        let content = small_file::read(&path).map_err(Status::from);
         match content.and_then(|content| add(network.clone(), &content)) {
             Ok(added) => network = added,
             Err(status) => section.wrong(key, &format!("{path:?}: {}", status.message())),

@@ -13,6 +13,7 @@ use super::{
     section::{ADDRESS, FILE, Mistakes, Section, any_of},
     tree::{self, Tree},
 };
+use crate::platform::small_file;
 use crate::runner::{Carry, DualConfig, MigrationStrategy, Mode, Prefer, Transport};
 
 /// Configuration of a [`ServiceRunner`](crate::runner::ServiceRunner) and a [`DualChannel`](crate::runner::DualChannel), read from a TOML
@@ -101,9 +102,11 @@ impl RunnerConfig {
         let mut tree = match file {
             Some(path) => {
                 let name = path.display().to_string();
-                let source = std::fs::read_to_string(path).map_err(|error| {
-                    ConfigError::one("", &name, format!("it cannot be read: {error}"))
-                })?;
+                let source = small_file::read_at_most(path, small_file::MAX_SETTINGS_BYTES)
+                    .and_then(|it| std::io::read_to_string(&*it))
+                    .map_err(|error| {
+                        ConfigError::one("", &name, format!("it cannot be read: {error}"))
+                    })?;
                 tree::read(&source, &name)?
             }
             None => Tree::new(),

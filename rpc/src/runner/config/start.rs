@@ -349,7 +349,8 @@ fn with_tls(_: Configure, _: &TlsSettings) -> Result<Configure, ConfigError> {
 
 #[cfg(any(feature = "iroh", feature = "grpc-tls"))]
 fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
-    std::fs::read(path).map_err(|error| wrong(key, path, &format!("it cannot be read: {error}")))
+    crate::platform::small_file::read(path)
+        .map_err(|error| wrong(key, path, &format!("it cannot be read: {error}")))
 }
 
 /// Checks that other users cannot read the file of a secret key.

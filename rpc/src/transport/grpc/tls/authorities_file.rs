@@ -1,12 +1,12 @@
 //! [`AuthoritiesFile`]: trusted authorities in a file, which may be replaced at run time.
 
 use std::{
-    fs,
     path::PathBuf,
     sync::{Arc, Mutex},
 };
 
 use crate::platform::lock;
+use crate::platform::small_file;
 use crate::status::Result;
 
 /// The TLS configuration for the current content of a file.
@@ -31,7 +31,7 @@ impl<C> AuthoritiesFile<C> {
     /// of the old one.
     pub(super) fn changed(&self, build: impl FnOnce(&[u8]) -> Result<C>) -> Option<Arc<C>> {
         let mut current = lock(&self.current);
-        if let Ok(content) = fs::read(&self.path)
+        if let Ok(content) = small_file::read(&self.path)
             && content != current.0
         {
             match build(&content) {

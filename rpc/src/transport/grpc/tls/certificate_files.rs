@@ -1,7 +1,6 @@
 //! [`CertificateFiles`]: a certificate and its key in files, which may be replaced at run time.
 
 use std::{
-    fs,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     io,
     path::{Path, PathBuf},
@@ -17,6 +16,7 @@ use tokio_rustls::rustls::{
 
 use super::{certified::certified, error::Side};
 use crate::platform::lock;
+use crate::platform::small_file;
 use crate::status::{OneLine, Result, Status};
 
 /// Certificate and key in files. Each handshake reads the files, which takes microseconds, and parses them again after a change.
@@ -107,7 +107,7 @@ impl ResolvesClientCert for CertificateFiles {
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|error: io::Error| {
+    small_file::read(path).map_err(|error: io::Error| {
         let path = path.display();
         Status::invalid_argument(format!("{path} cannot be read: {error}")).with_source(error)
     })
@@ -131,6 +131,8 @@ fn version(content: &Result<Vec<u8>>) -> Version {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use std::{
         env, process,
         time::{Duration, UNIX_EPOCH},
