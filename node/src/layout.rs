@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::transport::iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey};
+use blixard_rpc::{
+    small_file,
+    transport::iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey},
+};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
 /// Files and members of a cluster.
@@ -128,7 +131,7 @@ impl Layout {
     ///
     /// Returns an error if the folder does not contain a cluster.
     pub fn open(folder: &Path) -> io::Result<Self> {
-        let text = fs::read_to_string(folder.join("members")).map_err(|error| {
+        let text = small_file::read_to_string(folder.join("members")).map_err(|error| {
             io::Error::new(
                 error.kind(),
                 format!("there is no cluster in {}: {error}", folder.display()),
@@ -151,7 +154,8 @@ impl Layout {
             .lines()
             .filter(|it| !it.trim().is_empty());
         let members = lines.map(|line| parse(line).ok_or_else(|| io::Error::other(format!(
-            "the file `members` has the line {line:?}: expected are an id, a key and two addresses with ports"
+            "the file `members` has the line {:?}: expected are an id, a key and two addresses with ports",
+            String::from_iter(line.chars().take(200))
         ))));
         let members = members.collect::<io::Result<_>>()?;
         Ok(Self {
@@ -242,15 +246,15 @@ impl Layout {
     }
 
     fn secret_of(&self, who: &str) -> io::Result<SecretKey> {
-        let text = fs::read_to_string(self.folder.join(who).join("secret"))?;
+        let text = small_file::read_to_string(self.folder.join(who).join("secret"))?;
         text.parse().map_err(io::Error::other)
     }
 
     fn certificates_of(&self, who: &str) -> io::Result<[Vec<u8>; 3]> {
         Ok([
-            fs::read(self.folder.join("authority.pem"))?,
-            fs::read(self.folder.join(who).join("certificate.pem"))?,
-            fs::read(self.folder.join(who).join("key.pem"))?,
+            small_file::read(self.folder.join("authority.pem"))?,
+            small_file::read(self.folder.join(who).join("certificate.pem"))?,
+            small_file::read(self.folder.join(who).join("key.pem"))?,
         ])
     }
 }

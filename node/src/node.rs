@@ -34,7 +34,7 @@ use tokio::{
 
 use crate::{
     Failure,
-    archive::RESTORED,
+    archive::{RESTORED, RESTORING},
     certificates::{Holder, Renewal, authority::NODE_VALIDITY},
     cluster::{
         ClusterHost, Parts, admission_store::AdmissionStore, dialler::Dialler,
@@ -47,6 +47,8 @@ use crate::{
     },
     control::{self, ControlHost, ControlServer, OwnFolder, Publisher, Routing, Shared},
     disabled::Disabled,
+    folders::Folders,
+    generation::Generation,
     monitor::{
         Events, Host,
         carried::Carried,
@@ -137,6 +139,19 @@ impl Node {
         let data = &config.node.data;
         let folder = DataFolder::open(data, &config.raft.cluster, config.node.id);
         let folder = folder.map_err(|error| format!("node.data: {error}"))?;
+        if data.join(RESTORING).exists() {
+            return Err(format!(
+                "node.data: the restore of {} was interrupted: repeat `node restore`",
+                data.display()
+            )
+            .into());
+        }
+        let image_folders = config
+            .vm
+            .iter()
+            .map(|it| &it.images)
+            .chain(config.images.iter().map(|it| &it.shared));
+        let folders = Arc::new(Folders::new(data, image_folders.cloned().collect()));
         let components = Components::new();
         let mut disabled = Disabled::default();
 
@@ -179,10 +194,20 @@ impl Node {
         let members = members.map(|it| (it.id, it.info().to_string())).collect();
         let replica = Replica::open(&transport, &data.join("raft"), members).await?;
         let replica = Arc::new(replica);
+        folders.hold(&["identity", "raft/log.redb", "raft/state.redb"]);
         let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), data).await?;
         let directory = Directory::new(Arc::clone(&replica), config.members.clone(), dialler);
-        let shared = Shared::new(config.node.id, Arc::clone(&replica), directory.clone());
-        let own_folder = Arc::new(OwnFolder::open(shared.clone(), &config));
+        let shared = Shared::new(
+            config.node.id,
+            Arc::clone(&replica),
+            directory.clone(),
+            Generation::open(data),
+        );
+        let own_folder = Arc::new(OwnFolder::open(
+            shared.clone(),
+            &config,
+            Arc::clone(&folders),
+        ));
         let publisher = Publisher::new(shared.clone());
         let mut cluster = replica.cluster();
         if let Some(me) = config.own_member() {
@@ -217,20 +242,29 @@ impl Node {
                 let host =
                     HostConfig::default().health_check_addresses(hosts.health_check_addresses);
                 let (creator, receiver) = (publisher.clone(), publisher.clone());
+                let checked = Arc::clone(&folders);
+                let qemu = QemuConfig::new(data)
+                    .bridges(hosts.bridges)
+                    .port_addresses(hosts.port_addresses);
                 let host = host
                     .exclusive_disks()
+                    .verified_storage(move || checked.check().map_err(Status::failed_precondition))
                     .before_create(move |vm| creator.clone().claim(vm))
                     .before_receive(move |vm| receiver.clone().announce(vm));
-                let opened = open_machines(settings, data, host, nodes, images).await;
+                let opened = open_machines(settings, data, (host, qemu), nodes, images).await;
                 disabled.unless_damaged("machines", MACHINES, opened, &components)?
             }
             None => None,
         };
         if let Some(machines) = &machines {
             let _ = used.set(machines.clone());
+            folders.hold(&["machines.redb", "run"]);
+        }
+        if images.is_some() {
+            folders.hold(&["cache/images.redb", "cache/contents"]);
         }
         let distances = Distances::default();
-        let watched = probes::start(
+        let mut watched = probes::start(
             &config,
             &components,
             raft_condition(
@@ -242,6 +276,12 @@ impl Node {
             endpoint.as_ref(),
             machines.as_ref(),
         );
+        watched.extend(probes::watch_storage(
+            &components,
+            folders,
+            Arc::clone(&replica),
+            machines.clone(),
+        ));
         let reports = StatusReports::new(VERSION)
             .cluster(cluster.clone())
             .peers(connections.clone());
@@ -314,6 +354,7 @@ impl Node {
             machines: machines.clone(),
             certificates: certificates.clone(),
             data: Arc::new(data.clone().into()),
+            started: std::time::Instant::now(),
         };
         let callers = carried.clone();
         let router = router
@@ -703,14 +744,13 @@ impl Nodes {
 async fn open_machines(
     settings: &VmSettings,
     data: &Path,
-    mut host: HostConfig,
+    (mut host, mut qemu): (HostConfig, QemuConfig),
     nodes: Nodes,
     images: Option<(
         ImageHost,
         impl Fn() -> Vec<Provider> + Send + Sync + 'static,
     )>,
 ) -> Result<VmHost<Qemu>, Status> {
-    let mut qemu = QemuConfig::new(data);
     // The test of a KVM that does not work keeps a processor busy for 15 seconds.
     if std::env::var_os("BLIXARD_NO_KVM").is_some_and(|it| !it.is_empty()) {
         tracing::warn!("machines are emulated, which is slow, because BLIXARD_NO_KVM is set");

@@ -1,12 +1,12 @@
 //! [`Relays`]: the relays of a cluster, and the files in which a folder keeps them.
 
 use std::{
-    fmt, fs, io,
+    fmt, io,
     path::{Path, PathBuf},
 };
 
 use blixard_rpc::{
-    NetworkConfig, Reach,
+    NetworkConfig, Reach, small_file,
     transport::iroh::{RelayUrl, parse_relay},
 };
 use clap::Args;
@@ -28,8 +28,9 @@ pub(crate) struct RelayArgs {
 
 impl RelayArgs {
     pub(crate) fn read(&self) -> Result<Relays, String> {
-        let read =
-            |path: &PathBuf| fs::read_to_string(path).map_err(|error| unreadable(path, &error));
+        let read = |path: &PathBuf| {
+            small_file::read_to_string(path).map_err(|error| unreadable(path, &error))
+        };
         let relays = Relays {
             urls: self.relay.clone(),
             authority: self.relay_ca.as_ref().map(read).transpose()?,
@@ -52,7 +53,7 @@ pub(crate) struct Relays {
 impl Relays {
     /// Reads the files of a folder. Most clusters have none.
     pub(crate) fn open(folder: &Path) -> Result<Self, String> {
-        let read = |name| match fs::read_to_string(folder.join(name)) {
+        let read = |name| match small_file::read_to_string(folder.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             text => text
                 .map(Some)

@@ -119,6 +119,23 @@ impl DataFolder {
     }
 }
 
+/// Returns a text that identifies a file or a folder within its file system. It survives a renaming and a reboot, but no copy.
+#[cfg(unix)]
+#[doc(hidden)]
+#[must_use]
+pub fn file_identity(file: &fs::Metadata) -> String {
+    // File systems give the inode of a deleted file to the next one.
+    let born = file
+        .created()
+        .ok()
+        .and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
+    format!(
+        "{}-{}",
+        std::os::unix::fs::MetadataExt::ino(file),
+        born.unwrap_or_default().as_nanos()
+    )
+}
+
 /// Returns the id of the data folder that contains a file, directly or in a subfolder, or `None` if the folder has no identity.
 #[cfg(any(
     all(feature = "image-host", unix),

@@ -200,6 +200,7 @@ fn is_denied(called: &Result<()>) -> bool {
 async fn each_method_requires_its_role() {
     let node = Node::new("access").await;
     let viewer = [
+        "CheckHardware",
         "Get",
         "GetHardware",
         "List",
@@ -211,6 +212,7 @@ async fn each_method_requires_its_role() {
     let admin = [
         "Create",
         "Edit",
+        "CreateWithHardware",
         "Delete",
         "Migrate",
         "CancelMigration",

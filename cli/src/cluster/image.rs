@@ -50,6 +50,9 @@ pub(crate) enum Image {
     Rm {
         /// Name of the image
         name: String,
+        /// Also delete the only copy of a fetched image
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -87,11 +90,28 @@ impl Image {
                 })?;
                 lists.complete()
             }
-            Self::Rm { name } => {
+            Self::Rm { name, force } => {
                 let (node, image) = nodes
                     .ask(async |it| describe(it, &name).await)
                     .await?
                     .only("image", &name)?;
+                // The node itself refuses an image that is in use.
+                if !force
+                    && image.file.is_empty()
+                    && image.used_by.is_empty()
+                    && nodes
+                        .admin
+                        .last_images(node)
+                        .await
+                        .iter()
+                        .filter(|it| it.hash == image.hash)
+                        .count()
+                        == 1
+                {
+                    return Err(Error::failed(format!(
+                        "node {node} has the only copy of the image {name}: add --force to delete it; nothing was changed"
+                    )));
+                }
                 ImagesClient::new(nodes.channel(node))
                     .remove(image.name, image.hash)
                     .await?;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use blixard_node::{
-    admin::status::NO_LEADER,
+    admin::status::{NO_LEADER, needs_repair},
     command::{MemberCommand, NodeCommand},
 };
 use blixard_services::{
-    node::{NodeHealth as _, NodeHealthClient, ServingState},
+    node::{NodeHealth as _, NodeHealthClient},
     status::{NodeStatus as _, NodeStatusClient, RaftRole},
 };
 use clap::Subcommand;
@@ -52,9 +52,12 @@ pub(crate) enum Node {
 impl Node {
     pub(super) async fn run(self, output: Output) -> Result<()> {
         match self {
-            Self::Shared(_) if output.is_json() => Err(Error::usage(
-                "this command prints only text; leave out --json",
-            )),
+            Self::Shared(command) if output.is_json() && command.owns_output() => Err(
+                Error::usage("this command prints no JSON; leave out --json"),
+            ),
+            Self::Shared(command) if output.is_json() => {
+                output.json(&command.run_as_json().await.map_err(failure)?.to_string())
+            }
             Self::Shared(command) => command.run().await.map_err(failure),
             Self::Member(command) => member::run(command, output).await,
             Self::Inspect { scope, view } => {
@@ -88,7 +91,11 @@ async fn status(nodes: &Nodes) -> Result<()> {
         );
         tokio::try_join!(health.check(), status.raft(), status.version())
     });
-    let (answers, drained) = tokio::join!(answers, nodes.admin.drained());
+    let (answers, drained, single) = tokio::join!(
+        answers,
+        nodes.admin.drained(),
+        nodes.admin.check_one_leader()
+    );
     let answers = answers?;
     let (mut list, mut rows) = (
         Vec::new(),
@@ -125,10 +132,23 @@ async fn status(nodes: &Nodes) -> Result<()> {
         ]);
     }
     nodes.output.result(&list.into(), table(rows))?;
+    single.map_err(failure)?;
+    if answers
+        .found
+        .iter()
+        .filter(|(id, it)| it.1.leader == Some(*id))
+        .count()
+        > 1
+    {
+        return Err(Error::failed(
+            "several nodes say that they lead; after an election, that ends within seconds",
+        ));
+    }
     answers.complete()?;
-    let sick = answers.found.iter().filter(|(_, (health, raft, _))| {
-        raft.leader.is_none() || health.state == ServingState::NotServing
-    });
+    let sick = answers
+        .found
+        .iter()
+        .filter(|(_, (health, raft, _))| raft.leader.is_none() || needs_repair(health));
     let sick = Vec::from_iter(sick.map(|it| it.0));
     if sick.is_empty() {
         return Ok(());

@@ -160,6 +160,14 @@ impl Nodes {
         }
     }
 
+    /// Same as [`without_waiting`](Self::without_waiting), and without warnings.
+    pub(super) fn quietly(&self) -> Self {
+        Self {
+            is_quiet: true,
+            ..self.without_waiting()
+        }
+    }
+
     /// Limits the time of a call that a node answers at once.
     pub(super) async fn promptly<T>(
         &self,

@@ -1,8 +1,8 @@
 //! Replaces the authority of a running cluster, and the certificate of a client.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
-use blixard_rpc::Context;
+use blixard_rpc::{Context, small_file};
 use blixard_services::cluster::{ClusterAdmin as _, MemberStatus};
 
 use super::status::Admin;
@@ -11,6 +11,7 @@ use crate::{
     certificates::authority::{self, CERTIFICATE_FILE, KEY_FILE},
     control::Control as _,
     durable,
+    output::say,
 };
 
 /// Replaces the authority in three rounds, between which all members accept each other's
@@ -47,7 +48,7 @@ pub(crate) async fn replace(folder: &Path) -> Result<(), Failure> {
             trusted.map_err(|status| format!("node {}: {}", member.id, status.message()))?;
         }
         admin.renew(folder, true).await?;
-        println!("all {} nodes {done}", members.len());
+        say!("all {} nodes {done}", members.len());
     }
     if folder.join(KEY_FILE).exists() {
         durable::replace(&folder.join(KEY_FILE), &key)?;
@@ -61,13 +62,14 @@ impl Admin {
     /// Files that still work are replaced only if `early` is set.
     pub(super) async fn renew(&self, folder: &Path, early: bool) -> Result<bool, Failure> {
         let own = folder.join("client/certificate.pem");
-        let old = fs::read_to_string(&own)?;
+        let old = small_file::read_to_string(&own)?;
         let new = self
             .control(self.informed().await?.0)?
             .credentials(old.clone(), early)
             .await?;
         let works = new.certificate == old
-            && fs::read_to_string(folder.join(CERTIFICATE_FILE))?.contains(&new.authorities);
+            && small_file::read_to_string(folder.join(CERTIFICATE_FILE))?
+                .contains(&new.authorities);
         // The clock of the node may be wrong.
         if !early && (works || !crate::certificates::is_current(&new.certificate)) {
             return Ok(false);
@@ -77,7 +79,7 @@ impl Admin {
             (folder.join(CERTIFICATE_FILE), new.authorities),
             (own, new.certificate),
         ] {
-            if fs::read_to_string(&file)? != text {
+            if small_file::read_to_string(&file)? != text {
                 durable::replace(&file, &text)?;
                 has_changed = true;
             }

@@ -1,10 +1,13 @@
 //! `node check`: validates a configuration without starting the node.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
-use blixard_rpc::transport::{grpc::ServerTls, iroh::SecretKey};
+use blixard_rpc::{
+    small_file,
+    transport::{grpc::ServerTls, iroh::SecretKey},
+};
 
-use crate::{Failure, cluster::gate::Gate, config::NodeConfig};
+use crate::{Failure, cluster::gate::Gate, config::NodeConfig, output::say};
 
 /// Checks a configuration file, and the roles, keys and certificates that it names. Writes no file and binds no port, so the node may run.
 ///
@@ -14,7 +17,7 @@ use crate::{Failure, cluster::gate::Gate, config::NodeConfig};
 pub fn run(file: &Path) -> Result<(), Failure> {
     let config = NodeConfig::load(file)?;
     check(&config).map_err(|mistake| format!("{}: {mistake}", file.display()))?;
-    println!(
+    say!(
         "{} is valid: node {} of the cluster {:?}",
         file.display(),
         config.node.id,
@@ -75,5 +78,6 @@ fn check(config: &NodeConfig) -> Result<(), String> {
 }
 
 fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
-    fs::read(path).map_err(|error| format!("{key}: {} cannot be read: {error}", path.display()))
+    small_file::read(path)
+        .map_err(|error| format!("{key}: {} cannot be read: {error}", path.display()))
 }

@@ -46,7 +46,12 @@ impl Admin {
     pub async fn updated(prefer: Prefer, folder: &Path) -> Result<(Self, Vec<u64>), Failure> {
         let mut admin = Self::preferring(prefer, folder).await?;
         // Meanwhile, the first calls connect. With an outdated certificate, only the renewal succeeds.
-        let (renewed, mut list) = tokio::join!(admin.renew(folder, false), admin.members());
+        let current = async {
+            admin.leaders(GENERATION_PATIENCE).await;
+            admin.members().await
+        };
+        let (renewed, mut list, _) =
+            tokio::join!(admin.renew(folder, false), current, admin.distance());
         if renewed.unwrap_or_default() {
             admin = admin.reopen(prefer, folder).await?;
             list = admin.members().await;
@@ -121,3 +126,4 @@ pub(super) async fn answers_at(folder: &Path, member: &Member, distance: Duratio
 const ADDRESS_PATIENCE: Duration = Duration::from_secs(4);
 const MEMBERS_PATIENCE: Duration = Duration::from_secs(1);
 const CLOSE_PATIENCE: Duration = Duration::from_millis(50);
+const GENERATION_PATIENCE: Duration = Duration::from_millis(100);

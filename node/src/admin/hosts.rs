@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
+    last_copy::{confirm, is_attended},
     member::{change, lost_with},
     status::Admin,
 };
@@ -28,6 +29,13 @@ pub(crate) async fn remove(folder: &Path, id: u64, force: bool) -> Result<String
         if !names.is_empty() && !force {
             return Err(has_machines(id, &names).into());
         }
+        let left = admin.left_on(id).await.join(", ");
+        if !left.is_empty() && !force {
+            return Err(format!(
+                "node {id} has {left}: add --force to give that up; nothing was changed"
+            )
+            .into());
+        }
         let how = if force {
             Departure::Forced
         } else {
@@ -37,7 +45,10 @@ pub(crate) async fn remove(folder: &Path, id: u64, force: bool) -> Result<String
             // A removed node cannot report any more that its last machine has left.
             is_reported_empty(admin, id).await;
         }
-        let removed = format!("{id} was removed and has no role any more");
+        let mut removed = format!("{id} was removed and has no role any more");
+        if !left.is_empty() {
+            removed += &format!("; it keeps {left}");
+        }
         Ok(match depart(admin, cluster, id, how).await? {
             true if names.is_empty() => removed,
             true => format!("{removed}; it keeps the machines {names}"),
@@ -117,8 +128,33 @@ async fn drain_with(admin: &Admin, id: u64) -> Result<String, Failure> {
             break;
         }
         if is_reported_empty(admin, id).await {
+            let strays = admin
+                .control(id)?
+                .all_unrecorded()
+                .await
+                .unwrap_or_default();
+            if !strays.is_empty() {
+                problems = strays
+                    .into_iter()
+                    .map(|it| {
+                        format!(
+                            "\n  {}: {}.",
+                            OneLine(it.name),
+                            OneLine(it.reason.unwrap_or_default().message)
+                        )
+                    })
+                    .collect();
+                break;
+            }
+            let left = String::from_iter(
+                admin
+                    .left_on(id)
+                    .await
+                    .iter()
+                    .map(|it| format!("\nit still has {it}")),
+            );
             return Ok(format!(
-                "node {id} has no machines; {next}; `blixard member rm {id}` removes it"
+                "node {id} has no machines; {next}; `blixard member rm {id}` removes it{left}"
             ));
         }
         problems = format!(
@@ -184,6 +220,23 @@ async fn set_drained(admin: &Admin, id: u64, is_drained: bool) -> Result<(), Sta
                 .await
         })
         .await
+}
+
+/// On a terminal, names the machines of a node that `member lost` or `member replace` would give up, and asks.
+pub(crate) async fn confirm_loss(folder: &Path, id: u64) -> Result<(), Failure> {
+    if !is_attended() {
+        return Ok(());
+    }
+    let names = change(folder, async |admin, _| {
+        Ok(registered_on(admin, id).await?.join(", "))
+    })
+    .await?;
+    if names.is_empty() {
+        return Ok(());
+    }
+    confirm(&format!(
+        "The data folder of node {id} has the only copy of the machines {names}, and the cluster will give it up"
+    ))
 }
 
 /// Removes a node that no member reaches, and frees the names of its machines.

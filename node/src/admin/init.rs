@@ -27,6 +27,7 @@ use crate::{
     },
     durable::{self, create_folder, write_private},
     layout::{Layout, Member, free_addresses, reserve},
+    output::say,
     program::program,
     relays::{RelayArgs, Relays},
 };
@@ -409,17 +410,17 @@ fn members(nodes: &Nodes) -> Vec<MemberText> {
 fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
     let (count, folder) = (nodes.len(), folder.display());
     let program = program();
-    println!("made {count} nodes in {folder}");
+    say!("made {count} nodes in {folder}");
     if !on_hosts {
         for (node, _) in nodes {
-            println!("  {program} run {folder}/node-{}.toml", node.id);
+            say!("  {program} run {folder}/node-{}.toml", node.id);
         }
-        println!(
+        say!(
             "then, once:\n  {program} begin {folder}\nand at any time:\n  {program} status {folder}"
         );
         return;
     }
-    println!("copy each folder to its host, and run the node there:");
+    say!("copy each folder to its host, and run the node there:");
     for (
         Place {
             id, names, iroh, ..
@@ -427,18 +428,18 @@ fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
         _,
     ) in nodes
     {
-        println!(
+        say!(
             "  {folder}/node-{id} to {}: cd node-{id} && {program} run node.toml",
             names[0]
         );
         if iroh.is_none() {
-            println!(
+            say!(
                 "    without an IP address, this node is reached over gRPC only, and provides no images; to change this, use --host node-{id}={},ADDRESS",
                 names[0]
             );
         }
     }
-    println!(
+    say!(
         "then, once:\n  {program} begin {folder}/admin\nand at any time:\n  {program} status {folder}/admin\nKeep {folder}/admin in a safe place: it contains the keys of the administrator and of the authority. The folders of the nodes also contain the key of the authority."
     );
 }

@@ -17,7 +17,7 @@ use std::{
 use clap::Args;
 
 use super::{init, join, status};
-use crate::{Failure, certificates::authority, durable, relays::RelayArgs};
+use crate::{Failure, certificates::authority, durable, output::say, relays::RelayArgs};
 
 /// Arguments of `node install`.
 #[derive(Args, Debug)]
@@ -69,9 +69,9 @@ pub async fn run(options: &Options) -> Result<(), Failure> {
             "{error}: `journalctl -u blixard` shows the cause; correct {CONFIG}, and run `systemctl start blixard`{then}"
         )
     })?;
-    println!("the service blixard runs with {CONFIG}; put kernels and disks into {HOME}/images");
+    say!("the service blixard runs with {CONFIG}; put kernels and disks into {HOME}/images");
     if options.join.is_some() {
-        println!("the node becomes a member now; `blixard member ls` on the first host shows it");
+        say!("the node becomes a member now; `blixard member ls` on the first host shows it");
         return Ok(());
     }
     status::begin(Path::new(ADMIN)).await

@@ -9,7 +9,7 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Code, Connect as _, Context, NetworkConfig, Status,
+    Channel, Code, Connect as _, Context, NetworkConfig, Status, small_file,
     transport::{
         grpc::key_link,
         iroh::{IrohConnector, SecretKey},
@@ -31,6 +31,7 @@ use crate::{
     },
     durable::{self, create_folder, write_private},
     layout::reserve,
+    output::say,
     program::program,
 };
 
@@ -54,11 +55,11 @@ pub async fn join(
     let (cluster, node) = enrol(token, folder, listen, port).await?;
     let (program, folder) = (program(), folder.canonicalize()?);
     match node {
-        Some((id, file)) => println!(
+        Some((id, file)) => say!(
             "joined the cluster {cluster:?} as node {id}; to start it and make it a member:\n  {program} run {}",
             file.display()
         ),
-        None => println!(
+        None => say!(
             "joined the cluster {cluster:?}; at any time:\n  {program} status {}",
             folder.display()
         ),
@@ -96,10 +97,15 @@ pub(crate) async fn enrol(
             .members
             .iter()
             .all(|it| !is_private(it.1.ip()) && !it.1.ip().is_loopback());
-    if is_hidden {
+    // A client listens on no port, so it does not need free ones.
+    if is_hidden || place.listen.is_err() {
         (peer.iroh, peer.grpc) = Default::default();
     }
     let admitted = match ask(&token, &network, &token.secret, &peer).await? {
+        Err(refused) if place.listen.is_err() && refused.code() == Code::InvalidArgument => {
+            place.listen?;
+            return Err(refused.into());
+        }
         Err(refused) if is_hidden && refused.code() == Code::InvalidArgument => {
             return Err(format!(
                 "this host is behind NAT, where the members cannot reach its address {}: give the cluster a relay (see NETWORKS.md) and use a new token, or forward the port and name the address that reaches it with --listen",
@@ -130,7 +136,7 @@ pub(crate) async fn enrol(
         key: peer.key,
         iroh: place.iroh,
         url: place.url(),
-        listen: place.listen,
+        listen: place.listen?,
     };
     let file = files::write_node(&folder, &own, &admitted, &node)?;
     enter::prepare(&keys.folder.join("data"))?;
@@ -232,7 +238,8 @@ impl Keys {
         }
         let read = |name: &str| {
             let path = folder.join(name);
-            fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))
+            small_file::read_to_string(&path)
+                .map_err(|error| format!("{}: {error}", path.display()))
         };
         Ok(Self {
             secret: read("secret")?.parse()?,
@@ -254,8 +261,8 @@ struct Place {
     host: String,
     iroh: SocketAddr,
     grpc: SocketAddr,
-    /// Addresses at which the node listens, for iroh, gRPC and metrics.
-    listen: [SocketAddr; 3],
+    /// Addresses at which the node listens, for iroh, gRPC and metrics, or the reason why it cannot.
+    listen: Result<[SocketAddr; 3], String>,
 }
 
 impl Place {
@@ -283,11 +290,14 @@ impl Place {
         };
         let listen_at = bound().map_err(|error| {
             format!("port {port} cannot be used, choose another one with --port: {error}")
-        })?;
+        });
+        let ports = listen_at
+            .as_ref()
+            .map_or([port; 3], |all| all.map(|it| it.port()));
         Ok(Self {
             host: listen.map_or_else(|| ip.to_string(), str::to_owned),
-            iroh: SocketAddr::new(ip, listen_at[0].port()),
-            grpc: SocketAddr::new(ip, listen_at[1].port()),
+            iroh: SocketAddr::new(ip, ports[0]),
+            grpc: SocketAddr::new(ip, ports[1]),
             listen: listen_at,
         })
     }

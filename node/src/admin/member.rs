@@ -13,6 +13,7 @@ use blixard_services::cluster::{
     NewMember, NewToken, PeerRole,
 };
 use blixard_services::vm::VmsClient;
+use serde_json::json;
 
 use super::status::Admin;
 use crate::{
@@ -24,6 +25,7 @@ use crate::{
     },
     control::{Control as _, Fate},
     monitor::inventory,
+    output::{self, say},
     program::program,
     quoted::quoted,
     relays::Relays,
@@ -145,7 +147,10 @@ pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
 pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
     let admin = Admin::current(folder).await?;
     let text = create_token(folder, &admin.cluster().await?, token).await?;
-    println!("{text}");
+    output::print(
+        &text,
+        Some(json!({ "token": text, "id": token_id(&text)? })),
+    );
     eprintln!("\n{}", next_step(&token_id(&text)?, "TOKEN"));
     admin.close().await;
     Ok(())
@@ -154,7 +159,18 @@ pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
 /// Prints the tokens of the cluster.
 pub(crate) async fn list_tokens(folder: &Path) -> Result<(), Failure> {
     let mut rows = vec![["id", "role", "expires", "used by", "issuer"].map(str::to_owned)];
+    let mut all = Vec::new();
     for token in with_tokens(folder, |it| async move { it.list().await }).await? {
+        let end = token
+            .expires_at
+            .and_then(|it| it.duration_since(SystemTime::UNIX_EPOCH).ok());
+        all.push(json!({
+            "id": token.id,
+            "role": token.role,
+            "expiresAt": end.map(|it| it.as_secs()),
+            "usedBy": token.used_by,
+            "issuer": token.issuer,
+        }));
         let left = token
             .expires_at
             .and_then(|it| it.duration_since(SystemTime::now()).ok());
@@ -167,7 +183,7 @@ pub(crate) async fn list_tokens(folder: &Path) -> Result<(), Failure> {
             [token.id, token.role, expires, token.used_by, token.issuer].map(|it| or_dash(&it)),
         );
     }
-    print!("{}", aligned(&rows));
+    output::print(aligned(&rows).trim_end(), Some(all.into()));
     Ok(())
 }
 
@@ -175,9 +191,9 @@ pub(crate) async fn list_tokens(folder: &Path) -> Result<(), Failure> {
 pub(crate) async fn revoke_token(folder: &Path, token: &str) -> Result<(), Failure> {
     let id = token_id(token)?;
     let revoked = with_tokens(folder, |it| async move { it.revoke(id).await }).await?;
-    println!("the token {} was revoked", OneLine(&revoked.id));
+    say!("the token {} was revoked", OneLine(&revoked.id));
     if !revoked.used_by.is_empty() {
-        println!(
+        say!(
             "{} has joined with it before; only `member rm` removes that peer",
             OneLine(&revoked.used_by)
         );

@@ -18,6 +18,7 @@ use crate::{
     config::{MemberSettings, NodeConfig},
     control::OwnFolder,
     layout::Layout,
+    output::say,
     replica::Kv,
 };
 
@@ -38,7 +39,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
     let members = recovery.members.iter();
     let members: Vec<_> = members.map(|(id, info, _)| (*id, info.clone())).collect();
     let alive = alive(&config, &server.network, &members).await?;
-    println!("{}", report(id, &recovery, &voters, &alive));
+    say!("{}", report(id, &recovery, &voters, &alive));
     let running_voters = alive.iter().filter(|it| voters.contains(it)).count();
     if recovery.is_in_doubt() {
         // The voters in the folder may be outdated, so any running node can belong to a majority.
@@ -50,7 +51,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
             )
             .into());
         }
-        println!(
+        say!(
             "The data is a copy, or has lost writes through damage. If nodes have joined that it \
              does not know, use `node member replace {id}`: a recovery would split the cluster."
         );
@@ -61,7 +62,7 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
         .into());
     }
     if !force {
-        println!(
+        say!(
             "\nNothing was changed. To continue with node {id} alone: node recover --force {}",
             file.display()
         );
@@ -69,8 +70,8 @@ pub async fn run(file: &Path, force: bool) -> Result<(), Failure> {
     }
     OwnFolder::renew(&config, recovery.finish()?);
     config.own_data()?;
-    println!(
-        "\nNode {id} is a cluster of its own now:\n  node run {}\nThe other nodes must not start with their old data. Add new ones with `node token --role node`.\nTo take a node back with its machines, move only `raft` and `revoked` out of its data folder, start it, and run `member add`.\nRemove again any peer that was removed after the last entry of node {id}: `node member ls` lists them.",
+    say!(
+        "\nNode {id} is a cluster of its own now:\n  node run {}\nThe other nodes stop serving when they reach it with their old data. Add new ones with `node token --role node`.\nTo take a node back with its machines, move only `raft` and `revoked` out of its data folder, start it, and run `member add`.\nRemove again any peer that was removed after the last entry of node {id}: `node member ls` lists them.",
         file.display()
     );
     Ok(())
@@ -130,7 +131,7 @@ pub(crate) async fn alive(
     for (id, info) in members.iter().filter(|it| it.0 != config.node.id) {
         let configured = config.members.iter().find(|it| it.id == *id).cloned();
         let Some(member) = MemberSettings::of(*id, info).or(configured) else {
-            println!(
+            say!(
                 "node {id} at {}: its key is not known, so it cannot be asked",
                 OneLine(info.address())
             );

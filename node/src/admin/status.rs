@@ -1,6 +1,6 @@
 //! Administration of a cluster by a client: forms the cluster and prints the status of its members.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use blixard_rpc::{
     CallOptions, Channel, Code, Pool, Status,
@@ -13,15 +13,18 @@ use blixard_rpc::{
 };
 use blixard_services::{
     cluster::{ClusterAdmin as _, ClusterAdminClient, ListResponse},
-    node::{NodeHealth, NodeHealthClient},
+    node::{CheckResponse, NodeHealth, NodeHealthClient, ServingState},
     status::{NodeStatus, NodeStatusClient},
 };
 use tokio::{sync::OnceCell, task::JoinSet, time::Instant};
 
+use super::current::Current;
 use crate::{
     Failure,
+    generation::Generation,
     layout::Layout,
-    monitor::carried::FOLLOWING_AGENT,
+    monitor::{carried::FOLLOWING_AGENT, probes::DISKS},
+    output::say,
     relays::Relays,
     replica::api::{Node, NodeClient},
 };
@@ -31,6 +34,7 @@ use crate::{
 pub struct Admin {
     endpoint: Endpoint,
     distance: OnceCell<Duration>,
+    generation: Arc<Generation>,
     /// Channel to each member, over iroh and gRPC.
     pub channels: BTreeMap<u64, Channel>,
 }
@@ -101,11 +105,55 @@ impl Admin {
             );
             channels.insert(member.id, Channel::new(dual));
         }
+        let generation = Arc::new(Generation::open(folder));
         Ok(Self {
             endpoint,
             distance: OnceCell::new(),
-            channels,
+            channels: channels
+                .into_iter()
+                .map(|(id, it)| (id, Current::wrap(id, it, &generation)))
+                .collect(),
+            generation,
         })
+    }
+
+    /// Returns the members that say that they lead, and notes the newest generation among all answers. After an answer, the next member has
+    /// as long again and `patience`, so that a dead host delays no command for long.
+    pub(super) async fn leaders(&self, patience: Duration) -> Vec<u64> {
+        let (began, mut asked, mut leaders, mut wait) =
+            (Instant::now(), JoinSet::new(), Vec::new(), MAX_DISTANCE);
+        for channel in self.channels.values() {
+            let status = NodeStatusClient::new(channel.clone());
+            asked.spawn(async move { status.raft().await });
+        }
+        while let Ok(Some(answer)) = tokio::time::timeout(wait, asked.join_next()).await {
+            if let Ok(Ok(status)) = answer {
+                wait = wait.min(began.elapsed() + patience);
+                self.generation.learn(status.term);
+                leaders.extend(status.leader.filter(|it| *it == status.id));
+            }
+        }
+        leaders.sort_unstable();
+        leaders
+    }
+
+    /// Checks that the members of this folder are one cluster.
+    ///
+    /// # Errors
+    ///
+    /// Names the leaders if there are several.
+    pub async fn check_one_leader(&self) -> Result<(), Failure> {
+        // The answers of the first round may come from both sides of an election.
+        if self.leaders(PATIENCE / 5).await.len() < 2 {
+            return Ok(());
+        }
+        tokio::time::sleep(PATIENCE / 2).await;
+        match &self.leaders(PATIENCE).await[..] {
+            leaders @ [_, _, ..] => Err(format!(
+                "each of the nodes {leaders:?} leads a cluster of its own: the highest term belongs to the latest recovery; stop the nodes with far lower terms"
+            ).into()),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the time that the nearest member has taken to connect and to answer, or zero if none
@@ -188,7 +236,7 @@ impl Admin {
         for (id, channel) in &self.channels {
             if list.members.iter().all(|it| it.id != *id) {
                 let status = NodeStatusClient::new(channel.clone()).with(self.patience().await);
-                asked.spawn(async move { status.cluster().await });
+                asked.spawn(async move { status.raft().await });
             }
         }
         let mut omitted = asked.join_all().await.into_iter().flatten();
@@ -199,6 +247,16 @@ impl Admin {
     pub async fn close(self) {
         self.endpoint.close().await;
     }
+}
+
+/// Returns whether the health of a node makes `node status` fail. That includes a disk that does not match its record.
+#[must_use]
+pub fn needs_repair(health: &CheckResponse) -> bool {
+    health.state == ServingState::NotServing
+        || health
+            .components
+            .iter()
+            .any(|it| it.name == DISKS && it.state == ServingState::NotServing)
 }
 
 const fn was_reached(code: Code) -> bool {
@@ -252,6 +310,7 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
         .with(admin.patience().await)
         .begin(members.clone())
         .await?;
+    admin.generation.forget();
     // Wait for the election, so that the cluster is ready for use.
     while first
         .with(admin.patience().await)
@@ -262,7 +321,7 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
     {
         tokio::time::sleep(PAUSE).await;
     }
-    println!("{members:?} are a cluster");
+    say!("{members:?} are a cluster");
     admin.close().await;
     Ok(())
 }
@@ -284,11 +343,11 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
         let (node, raft, build) = match found {
             Ok(found) => found,
             Err(error) => {
-                println!("node {id}: {error}");
+                say!("node {id}: {error}");
                 continue;
             }
         };
-        println!(
+        say!(
             "node {id}: {:?}; {:?} in term {}, {} entries applied; version {}",
             node.state,
             raft.role,
@@ -299,10 +358,12 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
         has_leader |= raft.leader.is_some();
         for part in node.components {
             let name = OneLine(part.name).to_string();
-            println!("  {name:<12} {:?} {}", part.state, OneLine(part.reason));
+            say!("  {name:<12} {:?} {}", part.state, OneLine(part.reason));
         }
     }
+    let single = admin.check_one_leader().await;
     admin.close().await;
+    single?;
     has_leader.then_some(()).ok_or_else(|| NO_LEADER.into())
 }
 

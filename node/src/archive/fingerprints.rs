@@ -7,14 +7,15 @@ use std::{
     path::Path,
 };
 
+use blixard_rpc::small_file;
 use blixard_services::vm::BackedUpVm;
 
 use super::format::RECORDS;
 
-/// Adds the fingerprints to a folder with the copied machines of a node.
-pub(crate) fn write(copy: &Path, images: &Path) -> io::Result<()> {
+/// Adds the fingerprints to a folder with the copied machines of a node. The `faulty` files are not their disks.
+pub(crate) fn write(copy: &Path, images: &Path, faulty: &[String]) -> io::Result<()> {
     // A missing disk must not prevent the backup of the other machines.
-    let lines = disks(copy)?.into_iter();
+    let lines = disks(copy)?.into_iter().filter(|it| !faulty.contains(it));
     let lines = lines.filter_map(|name| Some(fingerprint(images, &name).ok()? + "\n"));
     match String::from_iter(lines).as_str() {
         "" => Ok(()),
@@ -25,7 +26,7 @@ pub(crate) fn write(copy: &Path, images: &Path) -> io::Result<()> {
 /// Returns the files in `images` that have the name of a disk in `copy`, but not its fingerprint.
 pub(crate) fn strangers(copy: &Path, images: &Path) -> io::Result<Vec<String>> {
     // Backups of the first three releases have no fingerprints.
-    let known = fs::read_to_string(copy.join(FILE)).unwrap_or_default();
+    let known = small_file::read_to_string(copy.join(FILE)).unwrap_or_default();
     let is_stranger = |name: &String| match fingerprint(images, name) {
         Ok(found) => !known.contains(&found),
         Err(error) => error.kind() != io::ErrorKind::NotFound,

@@ -338,6 +338,9 @@ pub(crate) const OMITTED: &str = "omitted.txt";
 /// File in a restored data folder, with the user and the archive. The node logs and deletes it.
 pub(crate) const RESTORED: &str = "restored";
 
+/// File in a data folder that has only a part of its backup.
+pub(crate) const RESTORING: &str = "restoring";
+
 /// Name of the last file.
 const SUMS: &str = "BLAKE3SUMS";
 const FORMAT: u32 = 1;

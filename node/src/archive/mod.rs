@@ -9,5 +9,5 @@ pub mod provide;
 mod sink;
 
 pub use format::{ArchiveWriter, DESCRIPTION, Description, STATE, describe, read};
-pub(crate) use format::{OMITTED, RECORDS, RESTORED};
+pub(crate) use format::{OMITTED, RECORDS, RESTORED, RESTORING};
 pub(crate) use omissions::Omissions;

@@ -23,6 +23,7 @@ use crate::{
     archive::{self, ArchiveWriter, Description, Omissions, archiver::Archiver},
     control::{Fate, needs_upgrade},
     monitor::inventory,
+    output::say,
 };
 
 /// Nodes whose machines a backup contains.
@@ -76,7 +77,7 @@ pub async fn create(
     if path == Path::new("-") {
         eprintln!("the backup {content}");
     } else {
-        println!("{} {content}", path.display());
+        say!("{} {content}", path.display());
     }
     if let Some(missing) = missing {
         eprintln!("{missing}");
@@ -213,15 +214,15 @@ pub fn verify(path: &Path) -> Result<(), Failure> {
         Some(_) => "undamaged, but partial",
         None => "complete",
     };
-    println!(
+    say!(
         "The backup of the cluster {} from {created} is {state}:",
         OneLine(&cluster)
     );
     for (file, size_bytes) in files {
-        println!("{size_bytes:>15} bytes  {file}");
+        say!("{size_bytes:>15} bytes  {file}");
     }
     if let Some(missing) = missing {
-        println!("{missing}");
+        say!("{missing}");
     }
     Ok(())
 }

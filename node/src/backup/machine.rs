@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
-use blixard_rpc::{Code, Context, status::OneLine};
+use blixard_rpc::{Code, Context, Status, Streaming, status::OneLine};
+use blixard_services::vm::{Vms as _, VmsClient};
 use clap::Args;
 
 use super::{disk_files::DiskFiles, saved::Saved};
 use crate::{
     Failure,
     admin::{hosts::by_free_memory, status::Admin},
-    control::{Control as _, Fate, Placed},
+    control::{Control as _, DiskPart, Fate, Placed},
 };
 
 /// Arguments of `vm restore`.
@@ -29,9 +30,19 @@ pub struct RestoreMachine {
     from: Option<u64>,
     #[command(flatten)]
     files: DiskFiles,
+    #[arg(skip)]
+    continues: bool,
 }
 
 impl RestoreMachine {
+    /// Accepts the machine of the same, interrupted restore if it has not run since. A caller that has
+    /// further steps, such as a start, can then complete them.
+    #[must_use]
+    pub const fn continuing(mut self, continues: bool) -> Self {
+        self.continues = continues;
+        self
+    }
+
     /// Creates the stopped machine on one of `nodes`. Also returns the time of the backup.
     ///
     /// # Errors
@@ -42,7 +53,12 @@ impl RestoreMachine {
         let mut vm = saved.machine.vm.clone();
         self.files.apply(&mut vm, nodes)?;
         vm.name = self.new_name.unwrap_or(self.name);
-        let hardware = saved.machine.hardware.clone();
+        vm.reason = Some(saved.reason());
+        let mut hardware = saved.machine.hardware.clone();
+        // The original may exist, or may be restored later.
+        if vm.name != saved.machine.vm.name {
+            hardware.mac_address.clear();
+        }
         let wanted = Placed {
             node: saved.node,
             vm,
@@ -55,31 +71,27 @@ impl RestoreMachine {
             [only] if admin.answers(*only).await => vec![*only],
             _ => by_free_memory(admin, nodes).await,
         };
-        let mut problems = String::new();
-        for node in nodes {
-            let parts = saved.clone().disks(Some(wanted.clone()));
-            let status = match admin
-                .control(node)?
-                .restore_machine(&Context::background(), parts)
-                .await
-            {
-                Ok(restored) => return Ok((restored, saved.created)),
-                Err(status) => status,
+        let name = &wanted.vm.name;
+        let created = create_on_any(admin, &nodes, &wanted, Some(&saved)).await;
+        if created.is_err() && self.continues {
+            let is_result = |it: &Placed| {
+                it.fate == Fate::Kept
+                    && nodes.contains(&it.node)
+                    && (&it.vm.reason, &it.vm.spec) == (&wanted.vm.reason, &wanted.vm.spec)
             };
-            let why = match status.code() {
-                Code::AlreadyExists => return Err(format!(
-                    "the name {0} is in use: restore beside that machine with `--as NAME`, or first run \
-                     `blixard vm delete {0}`; no machine was overwritten{problems}", wanted.vm.name
-                ).into()),
-                Code::Unimplemented => "it needs an upgrade for this command",
-                _ => status.message(),
-            };
-            problems += &format!("\n  node {node}: {}.", OneLine(why));
+            if let Some(earlier) = admin.records(Some(name)).await?.into_iter().find(is_result) {
+                return Ok((earlier, saved.created));
+            }
         }
-        if problems.is_empty() {
-            problems += " no selected node answers and runs machines";
+        match created {
+            Ok(Ok(restored)) => Ok((restored, saved.created)),
+            Ok(Err(problems)) => Err(format!("{name} was not restored:{problems}").into()),
+            Err(status) if status.code() == Code::AlreadyExists => Err(format!(
+                "the name {name} is in use: restore beside that machine with `--as NAME`, or first run \
+                 `blixard vm delete {name}`; no machine was overwritten"
+            ).into()),
+            Err(status) => Err(status.into()),
         }
-        Err(format!("{} was not restored:{problems}", wanted.vm.name).into())
     }
 
     async fn find(&self) -> Result<Saved, Failure> {
@@ -110,4 +122,68 @@ impl RestoreMachine {
             })?
             .complete()
     }
+}
+
+/// Creates a machine on the first of `nodes` that takes it, or returns their refusals. Fails if the name is in use.
+///
+/// Nodes without the bridge or the addresses of the machine come last. It starts there after an edit.
+pub(super) async fn create_on_any(
+    admin: &Admin,
+    nodes: &[u64],
+    wanted: &Placed,
+    saved: Option<&Saved>,
+) -> Result<Result<Placed, String>, Status> {
+    let (mut ranked, mut problems) = (Vec::new(), String::new());
+    for node in nodes {
+        let (control, vms) = (
+            admin.control(*node)?,
+            VmsClient::new(admin.channels[node].clone()),
+        );
+        ranked.push((
+            vms.ensure_supported(&wanted.hardware).await,
+            node,
+            control,
+            vms,
+        ));
+    }
+    ranked.sort_by_key(|it| it.0.is_err());
+    for (support, node, control, vms) in ranked {
+        let parts = || match saved {
+            Some(saved) => saved.clone().disks(Some(wanted.clone())),
+            None => Streaming::from_iter([DiskPart {
+                saved: Some(wanted.clone()),
+                ..DiskPart::default()
+            }]),
+        };
+        let created = match support {
+            Err(status) if status.code() != Code::FailedPrecondition => Err(status),
+            _ => {
+                control
+                    .restore_machine(&Context::background(), parts())
+                    .await
+            }
+        };
+        let status = match created {
+            // A node of 0.1.1 answers with the hardware of the request.
+            Ok(new) => {
+                return Ok(Ok(Placed {
+                    hardware: vms.get_hardware(new.vm.name.clone()).await?.hardware,
+                    ..new
+                }));
+            }
+            Err(status) => status,
+        };
+        let why = match status.code() {
+            Code::AlreadyExists => return Err(status),
+            Code::Unimplemented => "it needs an upgrade for this command",
+            _ => status.message(),
+        };
+        if !problems.contains(why) {
+            problems += &format!("\n  node {node}: {}.", OneLine(why));
+        }
+    }
+    if problems.is_empty() {
+        problems += " no selected node answers and runs machines";
+    }
+    Ok(Err(problems))
 }

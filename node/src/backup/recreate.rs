@@ -1,19 +1,20 @@
 //! Creates a lost machine on another node, from its base images or from a backup.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use blixard_rpc::{Code, Context, Status, status::OneLine};
-use blixard_services::vm::{Change, Hardware, Vm, VmState, Vms as _, VmsClient};
+use blixard_services::vm::{Hardware, Network, Vm, VmState, Vms as _, VmsClient};
+use tokio::time::{Instant, sleep};
 
-use super::{disk_files::DiskFiles, saved::Saved};
+use super::{disk_files::DiskFiles, machine::create_on_any, saved::Saved};
 use crate::{
     Failure,
     admin::{hosts::by_free_memory, status::Admin},
-    control::{Control as _, Fate, Placed},
+    control::{Control as _, Fate, Placed, Recreation, recreation},
 };
 
 /// Creates a lost machine on one of `nodes`, without starting it. Returns the node, the machine, and
-/// a statement of the data that is lost.
+/// a statement of the data that is lost. The machine appears with its settings and disks, or not at all.
 ///
 /// # Errors
 ///
@@ -40,55 +41,114 @@ pub async fn recreate_with(
     backup: Option<&Path>,
     files: &DiskFiles,
 ) -> Result<(u64, Vm, Vec<String>), Failure> {
-    let mut known = admin.records(Some(name)).await?;
-    let lost = Vec::from_iter(
-        known
-            .iter()
-            .filter(|it| it.fate != Fate::Kept)
-            .map(|it| it.vm.uuid.clone()),
-    );
-    known.retain(|it| it.fate != Fate::Forgotten);
-    // A machine that has never run is left from an interrupted command.
-    let (mut old, nodes) = match known.into_iter().min_by_key(|it| it.fate != Fate::Kept) {
-        Some(it) if it.fate == Fate::Lost => (it, by_free_memory(admin, chosen).await),
-        Some(it) if it.vm.state == VmState::Created && !lost.is_empty() && chosen.contains(&it.node) && admin.answers(it.node).await => { let node = it.node; (it, vec![node]) }
-        Some(Placed { node, .. }) => return Err(format!("{name} belongs to node {node}; if that node is gone for ever, run `blixard member lost {node}`").into()),
-        None => return Err(format!("there is no vm {name:?}; `blixard vm ls` lists the names").into()),
-    };
+    let began = Instant::now();
+    loop {
+        match attempt(admin, name, chosen, backup, files).await {
+            // The node of an interrupted command is about to report its machine, or to free the name.
+            Err(error)
+                if error.downcast_ref().map(Status::code) == Some(Code::AlreadyExists)
+                    && began.elapsed() < CLAIM_PATIENCE =>
+            {
+                sleep(PAUSE).await
+            }
+            done => return done,
+        }
+    }
+}
+
+async fn attempt(
+    admin: &Admin,
+    name: &str,
+    chosen: &[u64],
+    backup: Option<&Path>,
+    files: &DiskFiles,
+) -> Result<(u64, Vm, Vec<String>), Failure> {
+    let known = admin.records(Some(name)).await?;
+    let work = recreation(name, &known)?;
     let saved = match backup {
-        Some(path) => Some(find(path, &old.vm, &lost).await?),
+        Some(path) => Some(find(path, name, &known).await?),
         None => None,
     };
+    let (mut wanted, nodes) = match work {
+        Recreation::Exists(node) => return complete(admin, name, (node, chosen), saved).await,
+        Recreation::Create {
+            lost,
+            reserved: Some(node),
+        } if chosen.contains(&node) => (lost.clone(), vec![node]),
+        Recreation::Create { lost, .. } => (lost.clone(), by_free_memory(admin, chosen).await),
+    };
+    (wanted.vm.state, wanted.vm.reason) = (VmState::Created, saved.as_ref().map(Saved::reason));
     if let Some(saved) = &saved {
         // An overlay belongs to the position of its disk.
-        old.vm.spec.disks.clone_from(&saved.machine.vm.spec.disks);
+        wanted
+            .vm
+            .spec
+            .disks
+            .clone_from(&saved.machine.vm.spec.disks);
     }
-    if old.fate == Fate::Lost || saved.is_some() {
-        files.apply(&mut old.vm, chosen)?;
+    files.apply(&mut wanted.vm, chosen)?;
+    // A leader up to 0.1.1 has dropped the bridge and the MAC address from the registry.
+    let lacks_bridge =
+        wanted.hardware.network == Network::Bridge && wanted.hardware.bridge.is_empty();
+    if lacks_bridge {
+        wanted.hardware = match &saved {
+            Some(saved) => saved.machine.hardware.clone(),
+            None => wanted.hardware.with_network(Network::Isolated),
+        };
     }
-    let mut problems = String::new();
-    for node in nodes {
-        let vms = VmsClient::new(admin.channels[&node].clone());
-        if let Err(status) = vms
-            .create(name.to_owned(), old.vm.spec.clone(), Change::default())
-            .await
-        {
-            problems += &format!("\n  node {node}: {}.", OneLine(status.message()));
-            continue;
-        }
-        let unsupported = set_hardware(&vms, &old).await?;
-        let vm = configure(&vms, &old).await?;
-        let mut losses = losses(&vm, node, saved.as_ref().map(|it| it.created.as_str()));
-        losses.extend(unsupported);
-        if let Some(saved) = saved {
-            admin
-                .control(node)?
-                .restore_disks(&Context::background(), saved.disks(None))
-                .await?;
-        }
+    let new = create_on_any(admin, &nodes, &wanted, saved.as_ref()).await?.map_err(|problems| format!("no node can create {name}; a node needs its kernel, its disks and its base images (`blixard image share`):{problems}"))?;
+    let mut losses = losses(
+        &new.vm,
+        new.node,
+        saved.as_ref().map(|it| it.created.as_str()),
+    );
+    losses.extend(unsupported(&wanted.hardware, &new.hardware));
+    if lacks_bridge && new.hardware.bridge.is_empty() {
+        losses.push("the bridge, which `blixard vm edit --bridge` sets again".to_owned());
+    }
+    Ok((new.node, new.vm, losses))
+}
+
+/// Returns the machine that an earlier command has created. If it has never had disks, it gets those of the backup.
+async fn complete(
+    admin: &Admin,
+    name: &str,
+    (node, chosen): (u64, &[u64]),
+    saved: Option<Saved>,
+) -> Result<(u64, Vm, Vec<String>), Failure> {
+    if !chosen.contains(&node) || !admin.answers(node).await {
+        return Err(format!("{name} belongs to node {node}; if that node is gone for ever, run `blixard member lost {node}`").into());
+    }
+    let vm = VmsClient::new(admin.channels[&node].clone())
+        .get(name.to_owned())
+        .await?
+        .vm;
+    let Some(saved) = saved else {
+        let losses = if vm.state == VmState::Created {
+            losses(&vm, node, None)
+        } else {
+            vec!["nothing further, because the machine was created again before".to_owned()]
+        };
         return Ok((node, vm, losses));
+    };
+    let losses = losses(&vm, node, Some(&saved.created));
+    let bases = |vm: &Vm| {
+        Vec::from_iter(
+            vm.spec
+                .disks
+                .iter()
+                .map(|it| (it.base.clone(), it.read_only)),
+        )
+    };
+    if vm.state == VmState::Created && bases(&vm) == bases(&saved.machine.vm) {
+        admin
+            .control(node)?
+            .restore_disks(&Context::background(), saved.disks(None))
+            .await?;
+    } else if vm.reason != Some(saved.reason()) {
+        return Err(format!("{name} was created again before, and belongs to node {node}; `blixard vm restore {name} --as NAME` reads a backup beside it; nothing was changed").into());
     }
-    Err(format!("no node can create {name}; a node needs its kernel, its disks and its base images (`blixard image share`):{problems}").into())
+    Ok((node, vm, losses))
 }
 
 /// Forgets a lost machine. Returns its node, or `None` if none of the machines with this name is lost.
@@ -113,72 +173,41 @@ pub async fn forget(admin: &Admin, known: &[Placed]) -> Result<Option<u64>, Stat
     Ok(Some(lost.node))
 }
 
-/// Finds a machine in a backup, or else one of its `lost` predecessors.
-async fn find(path: &Path, vm: &Vm, lost: &[String]) -> Result<Saved, Failure> {
+/// Finds the lost machine in a backup, or else one of its predecessors.
+async fn find(path: &Path, name: &str, known: &[Placed]) -> Result<Saved, Failure> {
+    let fate = |saved: &Saved| {
+        known
+            .iter()
+            .find(|it| it.fate != Fate::Kept && it.vm.uuid == saved.machine.vm.uuid)
+            .map(|it| it.fate)
+    };
     let all = Saved::read_all(path).await?.into_iter();
     let found = all
-        .filter(|it| lost.contains(&it.machine.vm.uuid))
-        .max_by_key(|it| it.machine.vm.uuid == vm.uuid);
+        .filter(|it| fate(it).is_some())
+        .max_by_key(|it| fate(it) == Some(Fate::Lost));
     let found = found.ok_or_else(|| {
-        format!("{} lacks the machine {}, or has only another one with its name: see `blixard vm restore`; nothing was changed", path.display(), vm.name)
+        format!("{} lacks the machine {name}, or has only another one with its name: see `blixard vm restore`; nothing was changed", path.display())
     })?;
     found.complete()
 }
 
-/// Applies the hardware of the lost machine. Returns the parts that the node does not support.
-async fn set_hardware(vms: &VmsClient, old: &Placed) -> Result<Vec<String>, Status> {
-    let edit = |part| {
-        vms.edit(
-            old.vm.name.clone(),
-            old.vm.spec.clone(),
-            part,
-            Change::default(),
-        )
-    };
-    let Hardware {
-        machine_type,
-        cpu_model,
-        network,
-        ..
-    } = &old.hardware;
-    edit(Hardware::default().with_network(*network)).await?;
-    let mut unsupported = Vec::new();
-    // Another version of QEMU must not prevent the recovery, so each part may fail on its own.
-    for (setting, value, part) in [
-        (
-            "machine type",
-            machine_type,
-            Hardware::default().with_machine_type(machine_type),
-        ),
-        (
-            "processor model",
-            cpu_model,
-            Hardware::default().with_cpu_model(cpu_model),
-        ),
-    ] {
-        match edit(part).await {
-            Ok(_) => {}
-            Err(status) if status.code() == Code::InvalidArgument => unsupported.push(format!(
+/// Names the hardware that the new node has replaced. Another version of QEMU must not prevent the recovery.
+fn unsupported(old: &Hardware, new: &Hardware) -> Vec<String> {
+    let parts = [
+        ("machine type", &old.machine_type, &new.machine_type),
+        ("processor model", &old.cpu_model, &new.cpu_model),
+    ];
+    let replaced = parts
+        .into_iter()
+        .filter(|(_, old, new)| !old.is_empty() && old != new);
+    replaced
+        .map(|(setting, old, _)| {
+            format!(
                 "the {setting} {}, which the new node does not support",
-                OneLine(value)
-            )),
-            Err(status) => return Err(status),
-        }
-    }
-    Ok(unsupported)
-}
-
-/// Applies the health checks and the recovery policy of the lost machine.
-async fn configure(vms: &VmsClient, old: &Placed) -> Result<Vm, Status> {
-    let name = || old.vm.name.clone();
-    for it in &old.vm.health_checks {
-        vms.add_health_check(name(), it.check.clone(), Change::default())
-            .await?;
-    }
-    Ok(vms
-        .set_recovery(name(), old.vm.recovery, Change::default())
-        .await?
-        .vm)
+                OneLine(old)
+            )
+        })
+        .collect()
 }
 
 fn losses(vm: &Vm, node: u64, backup: Option<&str>) -> Vec<String> {
@@ -200,3 +229,7 @@ fn losses(vm: &Vm, node: u64, backup: Option<&str>) -> Vec<String> {
         .chain(["the memory, the console output and the snapshots of the old machine".to_owned()])
         .collect()
 }
+
+/// Time in which a node frees a name that it has reserved in vain.
+const CLAIM_PATIENCE: Duration = Duration::from_secs(25);
+const PAUSE: Duration = Duration::from_millis(500);

@@ -11,10 +11,11 @@ use blixard_services::data_folder::DataFolder;
 use crate::{
     Failure,
     admin::recover::alive,
-    archive::{self, Omissions, RESTORED, fingerprints},
+    archive::{self, Omissions, RESTORED, RESTORING, fingerprints},
     config::NodeConfig,
     control::OwnFolder,
     durable,
+    output::say,
     replica::Kv,
 };
 
@@ -58,7 +59,13 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
             let raft = draft.0.join("raft");
             store = Some(restore(&raft, Kv, &options, &snapshot, me.info())?);
         }
-        // The data of the engine comes last, because without it the node cannot serve an incomplete folder.
+        // No node starts while this file exists, so the files beside it come from an interrupted restore.
+        if data.join(RESTORING).exists() {
+            drop(["run", "raft"].map(|it| durable::Draft(data.join(it))));
+            let _ = fs::remove_file(data.join(archive::RECORDS));
+        }
+        durable::write_private(&data.join(RESTORING), "")?;
+
         for name in ["run", archive::RECORDS, "raft"] {
             match fs::rename(draft.0.join(name), data.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -74,6 +81,9 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
         if let Some(store) = store {
             OwnFolder::renew(&config, store);
         }
+        config.own_data()?;
+        fs::remove_file(data.join(RESTORING))?;
+        durable::sync(data)?;
         Ok((machines, missing))
     })();
     if done.is_err() && is_new {
@@ -92,15 +102,15 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
     };
     let file = file.display();
     if machines_only {
-        println!(
+        say!(
             "Node {id} can join the cluster. {machines}\n  node run {file}\n  node member replace FOLDER {id}     # or `member add`, if the cluster does not know the node"
         );
     } else {
-        println!(
+        say!(
             "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  node run {file}\nThen start the other nodes with empty data folders, and add each of them:\n  node member add FOLDER ID\nPeers that were removed after the backup have their roles again: see `node member ls FOLDER`. Tokens that were used or revoked since then work again: see `node token FOLDER --list`."
         );
     }
-    println!(
+    say!(
         "FOLDER is the folder with the keys of an administrator, such as the one that `node init` has created."
     );
     Ok(())
@@ -163,6 +173,7 @@ fn check_files(config: &NodeConfig, draft: &Path) -> io::Result<()> {
 fn check_empty(data: &Path, machines_only: bool) -> Result<(), Failure> {
     let files = match fs::read_dir(data) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        _ if data.join(RESTORING).exists() => return Ok(()),
         files => files?,
     };
     for file in files {
@@ -170,7 +181,7 @@ fn check_empty(data: &Path, machines_only: bool) -> Result<(), Failure> {
         // `node join` creates the file `joining`, with which the node becomes a member at its first start.
         let is_new = name == "joining" && machines_only;
         if !is_new
-            && !["identity", "lost+found", DRAFT]
+            && !["identity", "identity.new", "lost+found", DRAFT]
                 .iter()
                 .any(|it| name == *it)
         {

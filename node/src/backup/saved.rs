@@ -6,7 +6,7 @@ use std::{
 };
 
 use blixard_rpc::Streaming;
-use blixard_services::vm::BackedUpVm;
+use blixard_services::vm::{BackedUpVm, Cause, Reason};
 use tokio::task::spawn_blocking;
 
 use crate::{
@@ -43,6 +43,17 @@ impl Saved {
             Ok(all)
         })
         .await?
+    }
+
+    /// Returns the reason that a machine from this backup has until its first start.
+    pub(super) fn reason(&self) -> Reason {
+        Reason {
+            cause: Cause::Requested,
+            message: format!(
+                "it is {} of node {} from the backup of {}",
+                self.machine.vm.name, self.node, self.created
+            ),
+        }
     }
 
     /// Refuses a machine that would get an empty disk in place of a lost one.

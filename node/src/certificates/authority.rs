@@ -7,6 +7,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use blixard_rpc::small_file;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519,
@@ -69,7 +70,7 @@ impl Authority {
             )
             .into());
         }
-        let earlier = match fs::read_to_string(&certificate_file) {
+        let earlier = match small_file::read_to_string(&certificate_file) {
             Ok(pem) => pem,
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(format!("{}: {error}", certificate_file.display()).into()),
@@ -90,7 +91,7 @@ impl Authority {
     pub fn open(folder: &Path) -> Result<Self, Failure> {
         let (certificate_file, key_file) = (folder.join(CERTIFICATE_FILE), folder.join(KEY_FILE));
         let read = |path: &Path| {
-            fs::read_to_string(path).map_err(|error| {
+            small_file::read_to_string(path).map_err(|error| {
                 format!("{}: {error}; copy the authority from another node or from the folder of the administrator", path.display())
             })
         };

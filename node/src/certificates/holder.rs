@@ -1,8 +1,8 @@
 //! [`Holder`]: changes the certificate and the authority in the files of a running node.
 
-use std::{fs, path::PathBuf, time::SystemTime};
+use std::{path::PathBuf, time::SystemTime};
 
-use blixard_rpc::runner::TlsSettings;
+use blixard_rpc::{runner::TlsSettings, small_file};
 use rcgen::{KeyPair, PublicKeyData as _};
 
 use super::{
@@ -34,7 +34,7 @@ impl Holder {
     }
 
     fn own(&self) -> Option<Fields> {
-        first(&fs::read_to_string(&self.tls.as_ref()?.certificate_file).ok()?).ok()
+        first(&small_file::read_to_string(&self.tls.as_ref()?.certificate_file).ok()?).ok()
     }
 
     pub(crate) fn add_name(&self, host: String) -> Result<(), Failure> {
@@ -63,7 +63,7 @@ impl Holder {
             )
             .into());
         }
-        let known = fs::read_to_string(&file)?;
+        let known = small_file::read_to_string(&file)?;
         if !known.contains(authority) {
             durable::replace(&file, &format!("{authority}{known}"))?;
         }
@@ -110,7 +110,7 @@ impl Holder {
         else {
             return Ok(());
         };
-        let mut own = first(&fs::read_to_string(certificate_file)?)?;
+        let mut own = first(&small_file::read_to_string(certificate_file)?)?;
         if name.as_ref().is_some_and(|it| own.names.contains(it)) {
             return Ok(());
         }

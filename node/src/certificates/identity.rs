@@ -1,13 +1,13 @@
 //! Creates the keys and certificates of nodes and clients, and renews the certificate of a running node.
 
 use std::{
-    fs,
     path::Path,
     time::{Duration, SystemTime},
 };
 
 use blixard_rpc::{
     runner::TlsSettings,
+    small_file,
     status::OneLine,
     transport::{
         grpc::key_link,
@@ -83,8 +83,8 @@ pub fn renew(
 ) -> Result<Renewed, Failure> {
     let file = certificate_file.display();
     let read = || {
-        let pem =
-            fs::read_to_string(certificate_file).map_err(|error| format!("{file}: {error}"))?;
+        let pem = small_file::read_to_string(certificate_file)
+            .map_err(|error| format!("{file}: {error}"))?;
         let certificates = Fields::of_pem(&pem).and_then(|all| all.into_iter().next());
         certificates.ok_or_else(|| format!("{file}: the certificate is damaged"))
     };

@@ -4,7 +4,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
-    fs,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
 };
@@ -14,6 +13,7 @@ use blixard_rpc::{
     call::{KeyId, Request, Response, Standing},
     codec::Codec,
     method::{MethodDescriptor, ServiceDescriptor},
+    small_file,
     status::OneLine,
 };
 use blixard_services::auth::{Access, Guarded, Peers, Policy, Role};
@@ -349,8 +349,8 @@ struct File {
 
 fn read(file: &Path) -> Result<(String, Peers), Failure> {
     let name = file.display().to_string();
-    let text =
-        fs::read_to_string(file).map_err(|error| format!("{name}: it cannot be read: {error}"))?;
+    let text = small_file::read_to_string(file)
+        .map_err(|error| format!("{name}: it cannot be read: {error}"))?;
     let peers = Peers::parse(&text, &name)?;
     Ok((text, peers))
 }

@@ -16,6 +16,7 @@ use blixard_rpc::{
     call::{Request, Response, Standing},
     codec::Codec,
     method::{MethodDescriptor, ServiceDescriptor},
+    small_file,
     status::OneLine,
 };
 use blixard_services::{
@@ -706,7 +707,7 @@ impl ClusterHost {
                 .file_for_node()
                 .map_err(|error| Status::internal(error.to_string()))?;
             let key = self.parts.authority.join(KEY_FILE);
-            node.authority_key = fs::read_to_string(&key)
+            node.authority_key = small_file::read_to_string(&key)
                 .map_err(|error| Status::internal(format!("{}: {error}", key.display())))?;
             self.parts
                 .transport
@@ -736,7 +737,9 @@ impl ClusterHost {
         let (images, copies) = (self.images.clone(), self.parts.copies.clone());
         let opened = spawn_blocking(move || {
             let files = copied.and_then(|copied| {
-                let noted = images.map_or(Ok(()), |it| fingerprints::write(&copy, &it));
+                let noted = images.map_or(Ok(()), |it| {
+                    fingerprints::write(&copy, &it, &copied.faulty_files)
+                });
                 let files = noted
                     .and_then(|()| Provided::folder(&copy))
                     .map_err(|error| {
@@ -757,6 +760,11 @@ impl ClusterHost {
         let outside = copied.files.iter().map(|file| {
             format!("the disk {file} is not in the backup, because it is in the folder of images: copy it while its machine is stopped")
         });
+        let outside = outside.chain(copied.faulty_files.iter().map(|file| {
+            format!(
+                "the real disk {file}, which is not in the image folder either: see `node status`"
+            )
+        }));
         let without = copied.without_snapshots.iter().map(|name| {
             format!("the backup contains the disks of the machine {name}, but not its snapshots, because it runs")
         });

@@ -65,6 +65,9 @@ impl MemberCommand {
     ///
     /// Returns the reason why the command has failed.
     pub async fn run(self, folder: &Path, json: bool) -> Result<String, Failure> {
+        if let Action::Lost(node) | Action::Replace(node) = &self.action {
+            hosts::confirm_loss(folder, node.value).await?;
+        }
         match self.action {
             Action::Ls { .. } => member::list(folder, json).await,
             Action::Add {
@@ -129,7 +132,7 @@ enum Action {
     Rm {
         #[command(flatten)]
         peer: Operand<String>,
-        /// Also removes a node with machines, which keep running there
+        /// Also removes a node with machines, which keep running there, or with the only copy of an image
         #[arg(long)]
         force: bool,
     },

@@ -4,6 +4,6 @@ mod member;
 mod node;
 
 pub use member::MemberCommand;
-pub use node::{NodeCommand, Token};
+pub use node::{Backup, ClusterFolder, NodeCommand, Token};
 
 pub use crate::admin::default_folder;

@@ -44,6 +44,10 @@ pub enum NodeCommand {
     },
     /// Forms the cluster from its nodes; needed once
     #[command(after_help = "Examples:\n  blixard node begin demo")]
+    #[command(name = "begin")]
+    BeginIn(ClusterFolder),
+    /// The same as `BeginIn`, for programs that build the command
+    #[command(skip)]
     Begin {
         /// Folder that `init` has created
         folder: PathBuf,
@@ -72,16 +76,18 @@ pub enum NodeCommand {
     },
     /// Creates a backup of a running cluster
     #[command(after_help = "Examples:\n  blixard node backup demo backup.tar")]
+    #[command(name = "backup")]
+    BackupIn(Backup),
+    /// The same as `BackupIn`, for programs that build the command
+    #[command(skip)]
     Backup {
         /// Folder that `init` or `join` has created
         folder: PathBuf,
         /// New file for the backup, or - for standard output
         archive: PathBuf,
         /// Nodes whose machines the backup contains: `all`, `none`, or ids such as `1,3`
-        #[arg(long, value_name = "IDS", default_value = "all", value_parser = nodes)]
         nodes: Nodes,
         /// Maximum speed in MiB per second; a slower backup delays the clients of the cluster less
-        #[arg(long, value_name = "MIB", default_value_t = backup::DEFAULT_RATE)]
         max_rate: std::num::NonZeroU32,
     },
     /// Checks that a backup is undamaged, and names the files and machines that it lacks
@@ -119,9 +125,12 @@ pub enum NodeCommand {
     ///
     /// Folders of other clients get new certificates with their next command. Programs that use copies of these files need new copies.
     #[command(after_help = "Examples:\n  blixard node replace-authority demo")]
+    #[command(name = "replace-authority")]
+    ReplaceAuthorityIn(ClusterFolder),
+    /// The same as `ReplaceAuthorityIn`, for programs that build the command
+    #[command(skip)]
     ReplaceAuthority {
         /// Folder that `init` or `join` has created
-        #[arg(default_value_os_t = default_folder())]
         folder: PathBuf,
     },
     /// Changes addresses or creates an administrator in the files of this host, without a leader
@@ -142,6 +151,22 @@ impl NodeCommand {
         }
     }
 
+    /// Returns whether the command needs standard output for something other than its result.
+    #[must_use]
+    pub fn owns_output(&self) -> bool {
+        self.served_file().is_some()
+            || matches!(self, Self::BackupIn(it) if it.paths().is_ok_and(|it| it.1 == Path::new("-")))
+    }
+
+    /// Runs the command, and returns its result as JSON.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the command has failed.
+    pub async fn run_as_json(self) -> Result<serde_json::Value, Failure> {
+        crate::output::as_json(Box::pin(self.run())).await
+    }
+
     /// Runs the command, and prints its result as text.
     ///
     /// # Errors
@@ -153,11 +178,21 @@ impl NodeCommand {
             Self::Install(options) => install::run(&options).await,
             Self::Run { file } => node::run(&file).await,
             Self::Check { file } => check::run(&file),
+            Self::BeginIn(cluster) => status::begin(&cluster.path()).await,
+            Self::ReplaceAuthorityIn(cluster) => {
+                crate::admin::authority::replace(&cluster.path()).await
+            }
+            Self::BackupIn(it) => {
+                let (folder, archive) = it.paths()?;
+                backup::create(&folder, archive, &it.nodes, it.max_rate).await
+            }
             Self::Begin { folder } => status::begin(&folder).await,
             Self::Token(token) => match (token.role, &token.revoke) {
-                (Some(role), _) => member::token(&token.folder, new_token(&token, role)).await,
-                (None, Some(id)) => member::revoke_token(&token.folder, id).await,
-                (None, None) => member::list_tokens(&token.folder).await,
+                (Some(role), _) => {
+                    member::token(&token.cluster.path(), new_token(&token, role)).await
+                }
+                (None, Some(id)) => member::revoke_token(&token.cluster.path(), id).await,
+                (None, None) => member::list_tokens(&token.cluster.path()).await,
             },
             Self::Join {
                 token,
@@ -184,12 +219,66 @@ impl NodeCommand {
     }
 }
 
+/// The folder of a cluster, as an argument or as an option.
+#[derive(Args, Debug)]
+#[command(about = None, long_about = None)]
+pub struct ClusterFolder {
+    /// The same as --cluster
+    folder: Option<PathBuf>,
+    #[command(flatten)]
+    option: ClusterOption,
+}
+
+impl ClusterFolder {
+    fn path(&self) -> PathBuf {
+        self.folder.clone().unwrap_or_else(|| self.option.path())
+    }
+}
+
+#[derive(Args, Debug)]
+struct ClusterOption {
+    /// Folder that `init` or `join` has created [default: $BLIXARD_CLUSTER, the current folder, or /etc/blixard/admin]
+    #[arg(short = 'C', long, value_name = "FOLDER", help_heading = "Cluster")]
+    cluster: Option<PathBuf>,
+}
+
+impl ClusterOption {
+    fn path(&self) -> PathBuf {
+        self.cluster.clone().unwrap_or_else(default_folder)
+    }
+}
+
+/// Arguments of `backup`.
+#[derive(Args, Debug)]
+pub struct Backup {
+    /// New file for the backup, or - for standard output; a FOLDER before it is the same as --cluster
+    #[arg(value_name = "[FOLDER] ARCHIVE", required = true)]
+    paths: Vec<PathBuf>,
+    /// Nodes whose machines the backup contains: `all`, `none`, or ids such as `1,3`
+    #[arg(long, value_name = "IDS", default_value = "all", value_parser = nodes)]
+    nodes: Nodes,
+    /// Maximum speed in MiB per second; a slower backup delays the clients of the cluster less
+    #[arg(long, value_name = "MIB", default_value_t = backup::DEFAULT_RATE)]
+    max_rate: std::num::NonZeroU32,
+    #[command(flatten)]
+    cluster: ClusterOption,
+}
+
+impl Backup {
+    fn paths(&self) -> Result<(PathBuf, &Path), &'static str> {
+        match &self.paths[..] {
+            [archive] => Ok((self.cluster.path(), archive)),
+            [folder, archive] => Ok((folder.clone(), archive)),
+            _ => Err("expected [FOLDER] ARCHIVE"),
+        }
+    }
+}
+
 /// Arguments of `token`.
 #[derive(Args, Debug)]
 pub struct Token {
-    /// Folder that `init` or `join` has created
-    #[arg(default_value_os_t = default_folder())]
-    folder: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterFolder,
     /// Role of the new peer
     #[arg(long, required_unless_present = "manage")]
     role: Option<Role>,

@@ -1,6 +1,6 @@
 //! [`ExternalHosts`]: hosts outside of the cluster that the services of a node may contact.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use blixard_rpc::transport::iroh::EndpointId;
 use blixard_services::image::Provider;
@@ -17,6 +17,10 @@ pub struct ExternalHosts {
     pub providers: Vec<ProviderSettings>,
     /// URLs of relays that callers may name for every provider: `images.relays`.
     pub relays: Vec<String>,
+    /// Bridges that machines may join: `vm.bridges`.
+    pub bridges: Vec<String>,
+    /// Addresses on which forwarded ports may listen, in addition to `127.0.0.1`: `vm.port_addresses`.
+    pub port_addresses: Vec<Ipv4Addr>,
 }
 
 /// Node from which images may be fetched.

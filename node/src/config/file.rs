@@ -2,11 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     path::{Path, PathBuf},
 };
 
-use blixard_rpc::status::OneLine;
+use blixard_rpc::{small_file, status::OneLine};
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
@@ -22,8 +21,8 @@ pub(crate) struct ConfigFile {
 impl ConfigFile {
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display();
-        let bytes =
-            fs::read(path).map_err(|error| format!("{name}: the file cannot be read: {error}"))?;
+        let bytes = small_file::read_at_most(path, small_file::MAX_SETTINGS_BYTES)
+            .map_err(|error| format!("{name}: the file cannot be read: {error}"))?;
         let text = String::from_utf8(bytes)
             .ok()
             .filter(|text| !text.contains('\0'));
@@ -94,7 +93,11 @@ impl ConfigFile {
         } else {
             format!(":{}: {key:.80}", index + 1)
         };
-        OneLine(format!("{}{place}: {cause}{hint}", self.path.display())).to_string()
+        OneLine(format!(
+            "{}{place}: {cause:.1000}{hint}",
+            self.path.display()
+        ))
+        .to_string()
     }
 }
 
@@ -105,7 +108,7 @@ fn nearest(message: &str) -> Option<&str> {
         .split('`')
         .skip(1)
         .step_by(2);
-    let unknown = names.next()?.to_lowercase();
+    let unknown = names.next().filter(|it| it.len() < 100)?.to_lowercase();
     let scores = names.map(|name| (strsim::normalized_damerau_levenshtein(&unknown, name), name));
     let (score, name) = scores.max_by(|a, b| a.0.total_cmp(&b.0))?;
     (score >= MIN_SIMILARITY).then_some(name)

@@ -1,7 +1,7 @@
 //! [`NodeConfig`]: the configuration file of a node. [`RunnerConfig`] describes the settings of the transports.
 
 use std::{
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
 
@@ -191,6 +191,10 @@ struct VmSection {
     memory_bytes: Option<u64>,
     #[serde(default)]
     health_check_addresses: Vec<SocketAddr>,
+    #[serde(default)]
+    bridges: Vec<String>,
+    #[serde(default)]
+    port_addresses: Vec<Ipv4Addr>,
 }
 
 /// The section `images`: [`ImageSettings`], and a part of [`ExternalHosts`].
@@ -239,6 +243,7 @@ impl NodeConfig {
         let mut hosts = ExternalHosts::default();
         let vm = own.vm.map(|vm| {
             hosts.health_check_addresses = vm.health_check_addresses;
+            (hosts.bridges, hosts.port_addresses) = (vm.bridges, vm.port_addresses);
             VmSettings {
                 binary: vm.binary,
                 images: vm.images,

@@ -125,6 +125,34 @@ pub trait Control {
         let _ = (cx, key);
         Err(not_implemented())
     }
+
+    /// Returns the machines that have files or a process on this member, but no record.
+    #[rpc(idempotent, deadline = "10s")]
+    async fn unrecorded(&self) -> Result<Streaming<Vm>> {
+        Err(not_implemented())
+    }
+
+    /// Records such a machine under this name. A machine with a record gets the files that are now at
+    /// the paths of its disks.
+    #[rpc(idempotent, deadline = "60s")]
+    async fn adopt(&self, cx: &Context, uuid: String, name: String) -> Result<()> {
+        let _ = (cx, uuid, name);
+        Err(not_implemented())
+    }
+}
+
+impl ControlClient {
+    /// Returns the result of `Unrecorded`. Nodes up to 0.1.1 know no such machines.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not answer for its machines.
+    pub async fn all_unrecorded(&self) -> Result<Vec<Vm>> {
+        match async { self.unrecorded().await?.collect().await }.await {
+            Err(status) if needs_upgrade(&status) => Ok(Vec::new()),
+            all => all,
+        }
+    }
 }
 
 fn not_implemented() -> Status {
@@ -184,6 +212,8 @@ pub struct Report {
     pub iroh_callers: Vec<String>,
     /// Services that were moved to a transport which the configuration file closes.
     pub overridden: Vec<String>,
+    /// Time since the start of the member. Nodes up to 0.1.1 do not report it.
+    pub uptime: Option<Duration>,
 }
 
 /// Use of one service since the start of a member.
@@ -336,8 +366,15 @@ pub struct Credentials {
 
 /// Adds the roles of the methods. All others need an administrator.
 pub(crate) fn policy(policy: Policy) -> Policy {
-    let viewers =
-        ["Leader", "Report", "Machines", "Credentials", "Drained"].map(|it| (it, Role::Viewer));
+    let viewers = [
+        "Leader",
+        "Report",
+        "Machines",
+        "Credentials",
+        "Drained",
+        "Unrecorded",
+    ]
+    .map(|it| (it, Role::Viewer));
     let nodes = [
         "Probe",
         "Claim",

@@ -11,7 +11,7 @@ use tokio::{fs, io::AsyncWriteExt as _};
 
 use super::{
     api::{DiskPart, Fate, Placed},
-    registry,
+    registry, rules,
     shared::Shared,
 };
 use crate::durable::{self, Draft};
@@ -26,15 +26,18 @@ pub(super) async fn restore_machine(
     let first = parts.next().await.transpose()?.and_then(|it| it.saved);
     let saved = first
         .ok_or_else(|| Status::invalid_argument("the first part must describe the machine"))?;
-    let name = &saved.vm.name;
-    let known = registry::shown(shared, Some(name)).await?;
-    if known
-        .iter()
-        .any(|it| it.fate == Fate::Lost && it.vm.uuid != saved.vm.uuid)
-    {
-        return Err(Status::already_exists(format!(
-            "another machine {name} is lost: recreate or delete it first, or use another name"
-        )));
+    let known = registry::shown(shared, None).await?;
+    rules::check_restore(&saved, &known)?;
+    // A node that has lost a record may still have the disks, and may still run the guest.
+    for lost in known.iter().filter(|it| {
+        it.fate == Fate::Lost && it.vm.name == saved.vm.name && shared.directory.has_id(it.node)
+    }) {
+        let unrecorded = if lost.node == shared.id {
+            host.unrecorded().await
+        } else {
+            shared.client(lost.node)?.all_unrecorded().await
+        };
+        rules::check_gone(lost, unrecorded)?;
     }
     let drafts = Draft::create(data.join(DRAFTS))?;
     let overlays = async {
@@ -44,11 +47,29 @@ pub(super) async fn restore_machine(
     };
     let vm = host.restore(saved.vm, &saved.hardware, overlays).await?;
     Ok(Placed {
+        hardware: host.get_hardware(vm.name.clone()).await?.hardware,
         node: shared.id,
         vm,
         store: shared.replica.store_id(),
         ..saved
     })
+}
+
+/// Adopts a machine, unless it lives on elsewhere.
+pub(super) async fn adopt(
+    shared: &Shared,
+    host: &VmHost<Qemu>,
+    uuid: &str,
+    name: &str,
+) -> Result<()> {
+    if !host
+        .get(name.to_owned())
+        .await
+        .is_ok_and(|it| it.vm.uuid == uuid)
+    {
+        rules::check_adoption(shared.id, uuid, &registry::shown(shared, None).await?)?;
+    }
+    host.adopt(uuid, name).await.map(drop)
 }
 
 /// Gives the overlays to a machine that has never run, and returns its name.
@@ -62,15 +83,21 @@ pub(super) async fn restore_disks(
     };
     let (name, drafts) = (first.machine.clone(), Draft::create(data.join(DRAFTS))?);
     let folder = unused(host, data, &name).await?;
-    for file in receive(&drafts.0, Some(first), parts).await? {
-        if unused(host, data, &name).await? != folder {
-            return Err(Status::aborted(format!(
-                "{name} was deleted during its restore"
-            )));
-        }
-        durable::create_folder(&folder)?;
-        durable::rename(&drafts.0.join(&file), &folder.join(file))?;
+    receive(&drafts.0, Some(first), parts).await?;
+    if unused(host, data, &name).await? != folder {
+        return Err(Status::aborted(format!(
+            "{name} was deleted during its restore"
+        )));
     }
+    let mut files = std::fs::read_dir(&folder).into_iter().flatten().flatten();
+    if files.any(|it| it.path().extension().is_some_and(|it| it == "qcow2")) {
+        return Err(Status::failed_precondition(format!(
+            "{name} has disks of its own: delete it first"
+        )));
+    }
+    // The machine gets all overlays or none.
+    drop(Draft(folder.clone()));
+    durable::rename(&drafts.0, &folder)?;
     host.mark_restored(&name).await?;
     Ok(name)
 }

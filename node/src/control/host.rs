@@ -1,12 +1,17 @@
 //! [`ControlHost`]: the implementation of [`Control`] on a node.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use blixard_raft_transport::{Transport as RaftTransport, openraft::MemberInfo};
 use blixard_rpc::{Context, Result, Status, Streaming, runner::Transport};
 use blixard_services::{
     auth::{Role, redacted},
-    vm::{VmHost, qemu::Qemu},
+    vm::{Vm, VmHost, qemu::Qemu},
 };
 use openraft::BasicNode;
 use tokio::sync::Mutex;
@@ -43,6 +48,7 @@ pub(crate) struct ControlHost {
     pub(crate) certificates: Holder,
     /// The data folder. Restores of disks take turns, because they share a folder of drafts.
     pub(crate) data: Arc<Mutex<PathBuf>>,
+    pub(crate) started: Instant,
 }
 
 impl ControlHost {
@@ -53,6 +59,7 @@ impl ControlHost {
             plan,
             is_pinned,
             overridden: self.routing.overridden(),
+            uptime: Some(self.started.elapsed()),
             ..Report::default()
         };
         for (short, full) in SERVICES {
@@ -251,7 +258,6 @@ impl Control for ControlHost {
     }
 
     async fn removal(&self, cx: &Context) -> Result<Removal> {
-        self.check_current()?;
         repair::verdict(&self.shared, &self.gate, cx, self.member(cx).ok()).await
     }
 
@@ -287,9 +293,31 @@ impl Control for ControlHost {
             .map_err(|error| Status::internal(error.to_string()))??;
         self.audit(
             cx,
-            &format!("has restored the machine {}", restored.vm.name),
+            &format!(
+                "has restored the disks and settings of {}",
+                restored.vm.name
+            ),
         );
         Ok(restored)
+    }
+
+    async fn unrecorded(&self) -> Result<Streaming<Vm>> {
+        let all = match &self.machines {
+            Some(host) => host.unrecorded().await?,
+            None => Vec::new(),
+        };
+        // The health of the node shows the same reasons to every viewer.
+        Ok(Streaming::from_iter(all.into_iter().map(|it| Vm {
+            reason: it.reason.clone(),
+            ..redacted(it)
+        })))
+    }
+
+    async fn adopt(&self, cx: &Context, uuid: String, name: String) -> Result<()> {
+        let _turn = self.data.lock().await;
+        disks::adopt(&self.shared, self.vm_host()?, &uuid, &name).await?;
+        self.audit(cx, &format!("has adopted the machine {name}"));
+        Ok(())
     }
 
     async fn restore_disks(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<()> {

@@ -13,6 +13,7 @@ mod publisher;
 mod registry;
 mod repair;
 mod routing;
+mod rules;
 mod shared;
 mod verdict;
 
@@ -31,4 +32,5 @@ pub(crate) use repair::{
     watch_removal,
 };
 pub(crate) use routing::Routing;
+pub(crate) use rules::{Recreation, recreation};
 pub(crate) use shared::Shared;

@@ -197,7 +197,24 @@ async fn step(shared: &Shared, own: OwnReport<'_>, mut plan: Plan) -> Plan {
         .into_iter()
         .nth(moving.step as usize)
         .unwrap_or_default();
-    match observe(shared, own, plan.revision, moving).await {
+    let mut first_failure = None;
+    let observed = loop {
+        let (began, before) = (Instant::now(), answered(reports(shared, own).await));
+        let observed = observe(shared, own, plan.revision, moving).await;
+        // A restart breaks connections and fails calls on any transport. The step is then observed again.
+        if observed.is_ok()
+            || first_failure.get_or_insert_with(Instant::now).elapsed() > MAX_UNREST
+            || !verdict::has_restarted(
+                &before,
+                &answered(reports(shared, own).await),
+                began.elapsed() + 5 * shared.replica.patience(),
+            )
+        {
+            break observed;
+        }
+        sleep(10 * PAUSE).await;
+    };
+    match observed {
         Ok(figures) => {
             plan.log.push(format!("{title}: {figures}"));
             plan.advance();
@@ -371,3 +388,6 @@ async fn ask(client: &ControlClient, patience: Duration, may_wait: bool) -> Resu
 
 const PAUSE: Duration = Duration::from_millis(50);
 const MAX_OBSERVE: Duration = Duration::from_secs(3600);
+
+/// Time after which a step fails although members keep restarting.
+const MAX_UNREST: Duration = Duration::from_secs(120);

@@ -15,6 +15,7 @@ use super::{
     history::{History, is_later},
     hosts::Host,
     registry::{self, should_run},
+    rules,
     shared::Shared,
 };
 use crate::monitor::inventory::all_machines;
@@ -153,9 +154,15 @@ impl Publisher {
             self.settle(host, history, vm, before.is_some(), &namesakes)
                 .await?;
             let hardware = host.get_hardware(vm.name.clone()).await?.hardware;
-            changed.extend(
-                Some(self.placed(vm.clone(), hardware)).filter(|it| before.as_ref() != Some(it)),
-            );
+            let placed = self.placed(vm.clone(), hardware);
+            if namesakes
+                .iter()
+                .any(|it| rules::has_inherited_mac(it, &placed))
+            {
+                host.renew_mac_address(&vm.name).await?;
+            } else if before.as_ref() != Some(&placed) {
+                changed.push(placed);
+            }
         }
         self.claims().retain(|_, until| *until > began);
         for (name, gone) in known {
@@ -172,6 +179,10 @@ impl Publisher {
             history.trim(&own);
             return Ok(Some(version));
         }
+        // A leader up to 0.1.1 drops the bridge and the addresses, so sending them again at once would not help.
+        let is_repeated = removed.is_empty()
+            && changed.iter().all(|it| it.hardware.needs_check())
+            && history.published.replace(version) == Some(version);
         while !changed.is_empty() || !removed.is_empty() {
             let (changed, removed) = (
                 changed.split_off(changed.len().saturating_sub(BATCH)),
@@ -186,7 +197,7 @@ impl Publisher {
                     .await?;
             }
         }
-        Ok(None)
+        Ok(is_repeated.then_some(version))
     }
 
     /// Switches off a copy that was lost or has a successor, and ends a migration to a lost node.

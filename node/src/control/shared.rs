@@ -12,6 +12,7 @@ use super::api::ControlClient;
 use crate::{
     cluster::{admission_store::failed, directory::Directory},
     config::MemberSettings,
+    generation::Generation,
     replica::{RESERVED, Replica, api::Node as _},
 };
 
@@ -21,12 +22,19 @@ pub(crate) struct Shared {
     pub(super) id: u64,
     pub(super) replica: Arc<Replica>,
     pub(super) directory: Directory,
+    pub(super) generation: Arc<Generation>,
     turn: Arc<Mutex<()>>,
 }
 
 impl Shared {
-    pub(crate) fn new(id: u64, replica: Arc<Replica>, directory: Directory) -> Self {
+    pub(crate) fn new(
+        id: u64,
+        replica: Arc<Replica>,
+        directory: Directory,
+        generation: Generation,
+    ) -> Self {
         Self {
+            generation: Arc::new(generation),
             id,
             replica,
             directory,
@@ -38,6 +46,13 @@ impl Shared {
     pub(super) fn leader(&self) -> Option<u64> {
         let leader = self.replica.cluster().leader();
         leader.filter(|_| self.replica.leader_while_blocked().is_none())
+    }
+
+    /// Fails if this node has learnt that a recovery has replaced its cluster.
+    pub(super) fn check_generation(&self) -> Result<()> {
+        self.generation.term().map_or(Ok(()), |_| {
+            self.generation.check(self.id, self.replica.term())
+        })
     }
 
     /// Returns the other members.

@@ -34,6 +34,18 @@ pub(super) fn traffic(
     all
 }
 
+/// Returns whether a member has stopped between two rounds of reports, or has started within `recently`.
+pub(super) fn has_restarted(
+    before: &ByMember<Report>,
+    after: &ByMember<Report>,
+    recently: Duration,
+) -> bool {
+    !before.keys().eq(after.keys())
+        || after
+            .values()
+            .any(|it| it.uptime.is_some_and(|it| it < recently))
+}
+
 /// Names a pair of running members that the target does not connect.
 pub(super) fn unreachable(to: &str, probes: &ByMember<Vec<Contact>>) -> Option<String> {
     over(probes, |it| it == to)
@@ -133,6 +145,26 @@ const MIN_CALLS: u64 = 20;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_stops_or_starts_disturbs_a_step() {
+        let up = |seconds: &[u64]| {
+            ByMember::from_iter((1..).zip(seconds.iter().map(|it| Report {
+                uptime: Some(Duration::from_secs(*it)),
+                ..Report::default()
+            })))
+        };
+        for (after, expected) in [
+            (up(&[61, 61]), false),
+            (up(&[61, 2]), true),
+            (up(&[61]), true),
+        ] {
+            assert_eq!(
+                has_restarted(&up(&[60, 60]), &after, Duration::from_secs(10)),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn errors_and_latency_are_compared_with_the_baseline() {

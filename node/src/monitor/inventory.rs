@@ -2,7 +2,7 @@
 
 use blixard_services::{
     auth::redacted,
-    image::{Image, ImageHost, ImageState, Images as _},
+    image::{Image, ImageState, Images},
     vm::{Cause, Vm, VmState, Vms},
 };
 
@@ -13,7 +13,7 @@ pub(crate) async fn machines(host: &impl Vms) -> Vec<Vm> {
     all.await.into_iter().map(redacted).collect()
 }
 
-pub(crate) async fn images(host: &ImageHost) -> Vec<Image> {
+pub(crate) async fn images(host: &impl Images) -> Vec<Image> {
     pages(|page| async {
         host.list(page)
             .await

@@ -11,9 +11,10 @@ use blixard_services::{
     node::{Components, Condition, Probe, Storage, Watched, Weight},
     vm::{Qemu, VmHost, backend::Hypervisor as _},
 };
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::distance::Distances;
-use crate::config::NodeConfig;
+use crate::{config::NodeConfig, folders::Folders, replica::Replica};
 
 /// Adds the components of the node and starts their probes.
 pub(crate) fn start(
@@ -68,6 +69,70 @@ pub(crate) fn start(
             .watched(transports, LOOK_OFTEN),
     );
     watched
+}
+
+/// Adds the components `folders` and `disks`, which compare the storage with the records.
+pub(crate) fn watch_storage(
+    components: &Components,
+    folders: Arc<Folders>,
+    replica: Arc<Replica>,
+    machines: Option<VmHost<Qemu>>,
+) -> Vec<Watched> {
+    let folders = Patient::new(move || {
+        let (folders, replica) = (Arc::clone(&folders), Arc::clone(&replica));
+        spawn_blocking(move || {
+            replica.set_detached(folders.check_data().err());
+            folders.check().err()
+        })
+    });
+    let disks = machines.map(|host| {
+        Patient::new(move || {
+            let host = host.clone();
+            // The components `folders` and `storage` report the errors.
+            tokio::spawn(async move { summary(&host.survey().await.ok()?) })
+        })
+    });
+    let disks = disks.map(|it| components.add(DISKS, Weight::Useful).watched(it, LOOK));
+    disks
+        .into_iter()
+        .chain([components
+            .add("folders", Weight::Essential)
+            .watched(folders, 2 * LOOK_OFTEN)])
+        .collect()
+}
+
+/// Name of the component that reports missing, replaced and unrecorded disks.
+pub(crate) const DISKS: &str = "disks";
+
+fn summary(problems: &[String]) -> Option<String> {
+    match problems.split_at_checked(3) {
+        Some((first, rest @ [_, ..])) => {
+            Some(format!("{}; and {} more", first.join("; "), rest.len()))
+        }
+        _ => Some(problems.join("; ")).filter(|it| !it.is_empty()),
+    }
+}
+
+/// Probe whose task returns a problem. If a disk hangs, later probes wait for the same task, so that they do not use up the threads.
+struct Patient<F> {
+    begin: F,
+    task: Option<JoinHandle<Option<String>>>,
+}
+
+impl<F> Patient<F> {
+    const fn new(begin: F) -> Self {
+        Self { begin, task: None }
+    }
+}
+
+impl<F: FnMut() -> JoinHandle<Option<String>> + Send + 'static> Probe for Patient<F> {
+    async fn probe(&mut self) -> Condition {
+        let problem = self.task.get_or_insert_with(&mut self.begin).await;
+        self.task = None;
+        problem
+            .unwrap_or_else(|it| Some(it.to_string()))
+            .map_or(Condition::Serving, Condition::NotServing)
+    }
 }
 
 /// Checks whether QEMU runs. Each check starts a process, so a successful result is reused for [`VALID`].

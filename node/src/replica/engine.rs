@@ -27,7 +27,7 @@ use openraft::{
     errors::{ClientWriteError, RaftError},
 };
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::{Semaphore, SemaphorePermit, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -60,6 +60,8 @@ pub struct Replica {
     /// Each read and write holds a permit while it uses the engine. [`retire`](Self::retire) takes all permits.
     calls: Semaphore,
     is_removed: Arc<AtomicBool>,
+    /// The reason why the files of the engine are not in its folder any more.
+    detached: watch::Sender<Option<String>>,
     /// Ends when the replica is dropped.
     _maintenance: JoinSet<()>,
 }
@@ -115,9 +117,10 @@ impl Replica {
         let mut maintenance = JoinSet::new();
         maintenance.spawn(membership.clone().maintain());
         let is_removed = Arc::<AtomicBool>::default();
+        let ((detached, reason), disk) = (watch::channel(None), log.clone());
         maintenance.spawn(lead(
             raft.clone(),
-            log.clone(),
+            move || disk.blocked().is_some() || reason.borrow().is_some(),
             Arc::clone(&is_removed),
             *election_timeout,
         ));
@@ -133,6 +136,7 @@ impl Replica {
             addresses,
             calls: Semaphore::new(ALL_CALLS as usize),
             is_removed,
+            detached,
             _maintenance: maintenance,
         })
     }
@@ -230,9 +234,20 @@ impl Replica {
         applied.map_or((0, 0), |it| (it.leader_id.term, it.index))
     }
 
-    /// Returns the reason if the engine waits for its disk, which is full or hangs.
+    /// Returns the reason if the disk of the engine is full, hangs or is gone.
     pub(crate) fn blocked(&self) -> Option<String> {
-        self.log.blocked()
+        self.log
+            .blocked()
+            .or_else(|| self.detached.borrow().clone())
+    }
+
+    /// Keeps this member from leading and from accepting writes while its files may not outlast the process.
+    pub(crate) fn set_detached(&self, reason: Option<String>) {
+        self.detached.send_replace(reason);
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
     }
 
     /// Returns the member to which this one forwards calls.
@@ -354,7 +369,7 @@ impl Replica {
 
     /// Returns the index of the entry, and whether the key existed.
     async fn write(&self, command: Command) -> Result<(u64, bool), KvError> {
-        if let Some(reason) = self.log.blocked() {
+        if let Some(reason) = self.blocked() {
             return Err(KvError::Other(Status::resource_exhausted(reason)));
         }
         let _call = self.begin_call()?;

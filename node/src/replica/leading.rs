@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_raft_transport::openraft::{LogStore, StateStore, Types};
+use blixard_raft_transport::openraft::{StateStore, Types};
 use openraft::{Instant as _, Raft, RaftMetrics, async_runtime::watch::WatchReceiver as _};
 use tokio::time::sleep;
 
@@ -19,7 +19,7 @@ pub(super) type Engine = Raft<Types<Kv>, StateStore<Kv>>;
 /// Runs until the engine stops.
 pub(super) async fn lead(
     raft: Engine,
-    log: LogStore<Types<Kv>>,
+    is_blocked: impl Fn() -> bool,
     is_removed: Arc<AtomicBool>,
     election_timeout: Duration,
 ) {
@@ -32,7 +32,7 @@ pub(super) async fn lead(
             && !is_removed.load(Ordering::Relaxed);
         let successor = successor(&now, 2 * election_timeout).filter(|_| leads);
         let done = match successor {
-            Some(member) if log.blocked().is_some() => {
+            Some(member) if is_blocked() => {
                 tracing::warn!(
                     kind = "leader",
                     member,

@@ -1,6 +1,11 @@
 //! [`recover`]: continues with a single member after a majority of the members was lost.
 
-use std::{collections::BTreeMap, fmt, io, path::Path};
+use std::{
+    collections::BTreeMap,
+    fmt, io,
+    path::Path,
+    time::{Duration, SystemTime},
+};
 
 use blixard_services::redb_stamp;
 use openraft::{BasicNode, EntryPayload};
@@ -150,7 +155,7 @@ impl Recovery {
         let members = BTreeMap::from([(self.id, node)]);
         let members = engine::Membership::new(vec![[self.id].into()], members).map_err(broken)?;
         let last_term = self.end.last.map_or(0, |last| last.leader_id.term);
-        let term = self.end.term.max(last_term) + terms_to_skip(store);
+        let term = next_term(self.end.term.max(last_term), SystemTime::now(), store);
         let index = self.end.last.map_or(0, |last| last.index + 1);
         let log_id = engine::LogId::new(engine::Committed::new(term), index);
         let entry = encode_membership(log_id, members).map_err(broken)?;
@@ -195,12 +200,18 @@ impl fmt::Debug for Recovery {
     }
 }
 
-/// Returns the number of terms that a recovery skips. The lost members may have elected leaders of which this member does not know, and the same
-/// data can be restored several times. Two different entries must never have the same index and the same term, so the number is large and
-/// random.
-fn terms_to_skip(store: StoreId) -> u64 {
+/// Returns the first term after a recovery, which skips more than a million terms.
+///
+/// The lost members may have elected leaders of which this member does not know, and the same data can be restored several times. Two
+/// different entries must never have the same index and the same term, so a part of the term is random. The clock makes a later recovery
+/// skip the terms of an earlier one, even if it begins with older data. Members and clients can thus tell which cluster is the current one.
+fn next_term(last: u64, now: SystemTime, store: StoreId) -> u64 {
+    const STEP: u64 = 1 << 20;
+    // The beginning of 2026. For a century after it, the terms fit into the numbers of JSON.
+    let origin = SystemTime::UNIX_EPOCH + Duration::from_secs(1_767_225_600);
+    let seconds = now.duration_since(origin).unwrap_or_default().as_secs();
     let [a, b, c, d, ..] = *store.as_bytes();
-    (1 << 20) + u64::from(u32::from_be_bytes([a, b, c, d]))
+    (last + STEP).max(seconds * 2 * STEP) + u64::from(u32::from_be_bytes([a, b, c, d])) % STEP
 }
 
 fn refused(path: &Path, problem: &str) -> io::Error {

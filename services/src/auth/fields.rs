@@ -3,7 +3,7 @@
 //! Hidden are texts that may contain a secret, such as a password that a health check types into a console, and texts that may quote the
 //! output of a guest. A new field does not compile, or fails a test, before it has a decision here.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::permit::HIDDEN;
 
@@ -184,7 +184,10 @@ fields! {
         struct CancelMigrationResponse { vm: parts, changed: shown, }
         struct EditResponse { vm: parts, changed: shown, }
         struct GetHardwareResponse { hardware: parts, }
-        struct Hardware { machine_type: shown, cpu_model: shown, network: shown, }
+        struct Hardware {
+            machine_type: shown, cpu_model: shown, network: shown, bridge: shown, mac_address: shown, port_addresses: parts,
+        }
+        struct CreateWithHardwareResponse { vm: parts, changed: shown, }
         struct CreateSnapshotResponse { changed: shown, }
         struct RestoreSnapshotResponse { changed: shown, }
         struct DeleteSnapshotResponse { changed: shown, }
@@ -254,6 +257,11 @@ impl<T: Redact> Redact for Vec<T> {
     fn redact(&mut self) {
         self.iter_mut().for_each(Redact::redact);
     }
+}
+
+/// The addresses of forwarded ports are shown, like the ports.
+impl Redact for BTreeMap<u32, String> {
+    fn redact(&mut self) {}
 }
 
 impl<K, T: Redact> Redact for HashMap<K, T> {

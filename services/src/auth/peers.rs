@@ -1,6 +1,6 @@
 //! [`Peers`]: the roles of each peer, loaded from a file.
 
-use std::{collections::hash_map::Entry, fs, path::Path, sync::Arc};
+use std::{collections::hash_map::Entry, path::Path, sync::Arc};
 
 use blixard_rpc::{Peer, call::KeyId};
 use rustc_hash::FxHashMap;
@@ -58,7 +58,7 @@ impl Peers {
     /// Returns all mistakes in the file, or the reason why the file cannot be read.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, PeersError> {
         let file = path.as_ref().display().to_string();
-        match fs::read_to_string(path) {
+        match blixard_rpc::small_file::read_to_string(path) {
             Ok(source) => Self::parse(&source, &file),
             Err(error) => Err(PeersError(vec![format!(
                 "{file}: it cannot be read: {error}"

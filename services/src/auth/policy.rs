@@ -134,6 +134,8 @@ const METHODS: &[(&str, Role)] = &[
     // Like `Create`, `Edit` gives a guest access to files of the node. It can also give access to the network.
     ("/blixard.vm.v1.VmService/Edit", Role::Admin),
     ("/blixard.vm.v1.VmService/GetHardware", Role::Viewer),
+    ("/blixard.vm.v1.VmService/CreateWithHardware", Role::Admin),
+    ("/blixard.vm.v1.VmService/CheckHardware", Role::Viewer),
     // `Receive` starts a process on this node with data from another node.
     ("/blixard.vm.v1.VmService/Receive", Role::Node),
     ("/blixard.vm.v1.VmService/Carry", Role::Node),

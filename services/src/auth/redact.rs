@@ -5,10 +5,10 @@ use bytes::{Bytes, BytesMut};
 
 use super::{caller::Caller, fields::Redact};
 use crate::vm::{
-    AddHealthCheckResponse, CancelMigrationResponse, CreateResponse, DeleteResponse, EditResponse,
-    EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse, ListResponse,
-    MigrateResponse, PauseResponse, RemoveHealthCheckResponse, RestartResponse, ResumeResponse,
-    SetRecoveryResponse, StartResponse, StopResponse, Vm, WatchResponse,
+    AddHealthCheckResponse, CancelMigrationResponse, CreateResponse, CreateWithHardwareResponse,
+    DeleteResponse, EditResponse, EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse,
+    ListResponse, MigrateResponse, PauseResponse, RemoveHealthCheckResponse, RestartResponse,
+    ResumeResponse, SetRecoveryResponse, StartResponse, StopResponse, Vm, WatchResponse,
 };
 
 /// Returns a machine as a viewer sees it, for output that does not pass through
@@ -69,6 +69,7 @@ fn redactor(path: &str) -> Option<Redactor> {
         "SetRecovery" => redact::<SetRecoveryResponse>,
         "Migrate" => redact::<MigrateResponse>,
         "CancelMigration" => redact::<CancelMigrationResponse>,
+        "CreateWithHardware" => redact::<CreateWithHardwareResponse>,
         "Edit" => redact::<EditResponse>,
         _ => return None,
     })

@@ -54,7 +54,10 @@ async fn machines_outlive_their_hosts() {
         .says(&format!("{CREATE} web"), 1, "node 3 has a machine")
         .await;
     cluster.says("member rm 3", 1, "cache, old, web").await;
-    cluster.says("member rm 2", 1, "majority").await;
+    cluster
+        .says("member rm 2", 1, "only copy of the image base")
+        .await;
+    cluster.says("member rm 2 --force", 1, "majority").await;
     cluster
         .says(
             "node backup c/admin partial.tar",

@@ -3,9 +3,11 @@
 
 mod hosts;
 mod members;
+mod reachable;
 mod repairs;
 mod sequences;
 mod site;
+mod storage;
 mod transports;
 
 use std::{

@@ -66,6 +66,30 @@ impl Site {
         }
     }
 
+    /// Kills the node, runs a script in its folder, and starts it again.
+    pub(super) async fn restart(&mut self, id: u64, script: &str) {
+        self.stop(id).await;
+        self.ok(&format!("cd c/node-{id} && {script}")).await;
+        self.up(id).await;
+    }
+
+    /// Kills a command when the nodes have logged this number of its steps.
+    pub(super) async fn interrupt(&self, command: &str, mut steps: u64) {
+        let logged = || {
+            (1..=3)
+                .filter_map(|id| Some(fs::metadata(self.path(&format!("{id}.log"))).ok()?.len()))
+                .sum::<u64>()
+        };
+        let (mut running, mut seen) = (self.spawn(&format!("blixard {command}")), logged());
+        for _ in 0..3000 {
+            steps -= u64::from(std::mem::replace(&mut seen, logged()) != seen);
+            if steps == 0 || running.child.try_wait().unwrap().is_some() {
+                break;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
+    }
+
     /// Kills the node and its machines.
     pub(super) async fn power_off(&mut self, id: u64) {
         self.stop(id).await;
@@ -122,11 +146,15 @@ impl Site {
 
     /// Reads or writes a pattern on the first disk of a machine, and returns whether that succeeds.
     pub(super) async fn disk(&self, vm: &Value, verb: &str, pattern: u8) -> bool {
-        let (node, uuid) = (&vm["node"], vm["uuid"].as_str().unwrap().replace('-', ""));
-        let file = match file_of(vm) {
-            Some(file) => format!("raw c/node-{node}/images/{file}"),
-            None => format!("qcow2 c/node-{node}/data/run/{uuid}/disk0.qcow2"),
-        };
+        let file = format!(
+            "{} {}",
+            if file_of(vm).is_some() {
+                "raw"
+            } else {
+                "qcow2"
+            },
+            path_of(vm)
+        );
         let shared = if verb == "read" { "-r -U" } else { "" };
         self.run(&format!(
             "qemu-io {shared} -c '{verb} -P {pattern} 4k 512' -f {file}"
@@ -140,7 +168,7 @@ impl Site {
         // The second copy outlives the host.
         self.ok(&format!("[ -e shared ] || for id in {node} {}; do blixard image share base base.raw -n $id >shared; done", node % 3 + 1)).await;
         self.ok(&format!(
-            "blixard {CREATE} {name} -n {node} --image base --start"
+            "blixard {CREATE} {name} -n {node} --image base --network nat --start"
         ))
         .await;
         let vm = self.json(&format!("blixard vm stop {name} --force")).await;
@@ -168,6 +196,15 @@ pub(super) fn file_of(vm: &Value) -> Option<&str> {
     vm["spec"]["disks"][0]["image"]
         .as_str()
         .filter(|it| !it.is_empty())
+}
+
+/// Returns the path of the first disk of a machine.
+pub(super) fn path_of(vm: &Value) -> String {
+    let (node, uuid) = (&vm["node"], vm["uuid"].as_str().unwrap().replace('-', ""));
+    match file_of(vm) {
+        Some(file) => format!("c/node-{node}/images/{file}"),
+        None => format!("c/node-{node}/data/run/{uuid}/disk0.qcow2"),
+    }
 }
 
 /// Gives a host the address 10.42.ID.LAST.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use blixard_node::admin::last_copy::{confirm, is_attended};
 use blixard_services::vm::{Change, MigrationMode, VmState, Vms as _};
 use clap::{Args, Subcommand};
 
@@ -9,12 +10,16 @@ use super::{
     console,
     create::Create,
     edit::Edit,
-    lost::{self, Recreate, Restore},
+    lost::{self, Adopt, Recreate, Restore},
     machine::{Goal, Name},
     snapshot::Snapshot,
     view,
 };
-use crate::{cluster::nodes::Nodes, duration, error::Result};
+use crate::{
+    cluster::nodes::{Nodes, failure},
+    duration,
+    error::Result,
+};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Vm {
@@ -22,6 +27,7 @@ pub(crate) enum Vm {
     Edit(Box<Edit>),
     Recreate(Recreate),
     Restore(Restore),
+    Adopt(Adopt),
     /// Start a machine, and wait until it runs
     #[command(after_help = "Examples:\n  blixard vm start web")]
     Start(Name),
@@ -43,7 +49,7 @@ pub(crate) enum Vm {
     Delete {
         #[command(flatten)]
         name: Name,
-        /// Also delete a machine that runs
+        /// Also delete a machine that runs, and do not ask
         #[arg(long)]
         force: bool,
     },
@@ -106,6 +112,7 @@ impl Vm {
             Self::Edit(command) => command.run(nodes).await,
             Self::Recreate(command) => command.run(nodes).await,
             Self::Restore(command) => command.run(nodes).await,
+            Self::Adopt(command) => command.run(nodes).await,
             Self::Start(name) => name.find(nodes).await?.start().await,
             Self::Stop(stop) => {
                 let it = stop.name.find(nodes).await?;
@@ -141,6 +148,16 @@ impl Vm {
                     return Ok(());
                 }
                 let it = name.find(nodes).await?;
+                let has_changes = it.vm.state != VmState::Created
+                    && it
+                        .vm
+                        .spec
+                        .disks
+                        .iter()
+                        .any(|it| !it.base.is_empty() && !it.read_only);
+                if has_changes && !force && it.vm.process.is_none() && is_attended() {
+                    confirm(&format!("This deletes the disks and snapshots of {}, of which the cluster has no copy", it.vm.name)).map_err(failure)?;
+                }
                 it.wait(
                     it.vms.delete(it.name(), force, change).await?.vm,
                     Goal::Deleted,

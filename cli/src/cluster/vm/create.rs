@@ -3,18 +3,18 @@
 use std::cmp::Reverse;
 
 use blixard_node::control::Fate;
-use blixard_rpc::Status;
+use blixard_rpc::{Code, Status};
 use blixard_services::{
     image::{ImageFormat, ImageState},
-    vm::{
-        Change, Disk, DiskFormat, Hardware, KernelBoot, Network, PortForward, VmSpec, Vms as _,
-        VmsClient,
-    },
+    vm::{Change, Disk, DiskFormat, Hardware, KernelBoot, VmSpec, Vms as _, VmsClient},
 };
-use clap::{Args, ValueEnum};
+use clap::Args;
 use serde_json::json;
 
-use super::machine::{Machine, Name};
+use super::{
+    machine::{Machine, Name, reason},
+    network::{self, NetworkKind, Port, parse_port},
+};
 use crate::{
     cluster::{
         format::parse_size,
@@ -55,38 +55,35 @@ pub(crate) struct Create {
     /// Command line of the kernel
     #[arg(long, value_name = "TEXT", requires = "kernel")]
     append: Option<String>,
-    /// Forward a TCP port on the loopback interface of the node to the guest
-    #[arg(long, value_name = "NODE:GUEST", value_parser = parse_port)]
-    port: Vec<PortForward>,
+    /// Forward a TCP port of the node to the guest; it listens on 127.0.0.1, or on an address that `vm.port_addresses` lists
+    #[arg(long, value_name = "[ADDRESS:]NODE:GUEST", value_parser = parse_port)]
+    port: Vec<Port>,
     /// Network access of the guest [default: isolated]
     #[arg(long, value_name = "KIND")]
     network: Option<NetworkKind>,
+    /// Connect the guest to this bridge of the node, which `vm.bridges` must list
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["network", "port"])]
+    bridge: Option<String>,
     /// Start the machine too
     #[arg(long)]
     start: bool,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum NetworkKind {
-    /// Only forwarded ports reach the guest
-    Isolated,
-    /// The guest also reaches everything that the node reaches, including its loopback interface
-    Nat,
-}
-
-impl From<NetworkKind> for Network {
-    fn from(kind: NetworkKind) -> Self {
-        match kind {
-            NetworkKind::Isolated => Self::Isolated,
-            NetworkKind::Nat => Self::Nat,
-        }
-    }
-}
-
 impl Create {
     pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
-        let (node, base) = self.place(nodes).await?;
+        let hardware = network::hardware(self.network, self.bridge.as_deref(), &self.port);
+        let (node, base) = self.place(nodes, &hardware).await?;
+        network::check(nodes, node, &hardware).await?;
         let known = self.name.known(&nodes.all()).await;
+        if known.iter().any(|it| it.fate == Fate::Lost)
+            && let Some((node, vm)) = self.name.unrecorded(&nodes.all()).await.pop()
+        {
+            return Err(Error::failed(format!(
+                "node {node} still has {}: {}",
+                vm.name,
+                reason(&vm)
+            )));
+        }
         let spec = VmSpec {
             cpus: self.cpus,
             memory_bytes: self.memory,
@@ -96,34 +93,51 @@ impl Create {
                 command_line: self.append.unwrap_or_default(),
             }),
             disks: base.into_iter().chain(self.disk).collect(),
-            ports: self.port,
+            ports: self.port.iter().map(|it| it.forward).collect(),
             ..VmSpec::default()
         };
-        let created = VmsClient::new(nodes.channel(node))
-            .create(self.name.name, spec, Change::default())
-            .await;
-        let created = created.map_err(|it| of_node(node, it))?;
-        if created.changed && known.iter().any(|it| it.fate == Fate::Lost) {
+        let (vms, name) = (VmsClient::new(nodes.channel(node)), self.name.name);
+        let created = match vms
+            .create_with_hardware(
+                name.clone(),
+                spec.clone(),
+                hardware.clone(),
+                Change::default(),
+            )
+            .await
+        {
+            // A node up to 0.1.1 creates an isolated machine, which the edit below completes.
+            Err(status) if status.code() == Code::Unimplemented => {
+                vms.create(name, spec, Change::default()).await.map(|it| {
+                    (
+                        it.vm,
+                        it.changed,
+                        matches!(self.network, Some(NetworkKind::Nat)),
+                    )
+                })
+            }
+            created => created.map(|it| (it.vm, it.changed, !it.changed && !self.port.is_empty())),
+        };
+        let (vm, is_new, lacks_network) = created.map_err(|it| of_node(node, it))?;
+        if is_new && known.iter().any(|it| it.fate == Fate::Lost) {
             let warning = "the new machine replaces a lost one; `blixard vm restore` reads its data from a backup";
             nodes.output.aside(
                 &json!({ "warning": warning }),
                 [format!("warning: {warning}")],
             );
         }
-        let mut machine = Machine::new(nodes, node, created.vm);
-        // A new machine is isolated. If the command is interrupted here, repeating it completes the change.
-        if let Some(network) = self.network
-            && (matches!(network, NetworkKind::Nat) || !created.changed)
-        {
-            let hardware = Hardware::default().with_network(network.into());
-            let spec = machine.vm.spec.clone();
-            machine.vm = machine.edit(spec, hardware).await?;
+        let mut machine = Machine::new(nodes, node, vm);
+        if lacks_network || !is_new && (self.network.is_some() || hardware.needs_check()) {
+            machine.vm = machine
+                .edit(machine.vm.spec.clone(), hardware.clone())
+                .await?;
         }
+        network::warn(&machine, &hardware).await;
         machine.finish(self.start).await
     }
 
     /// Chooses the node, and returns the disk for its base image. A repeated command chooses the node that has the machine.
-    async fn place(&self, nodes: &Nodes) -> Result<(u64, Option<Disk>)> {
+    async fn place(&self, nodes: &Nodes, hardware: &Hardware) -> Result<(u64, Option<Disk>)> {
         let nodes = &nodes.without_waiting();
         let owners = self.name.owners(nodes).await?;
         // With a registry, the chosen node refuses a name that a silent node has.
@@ -138,7 +152,15 @@ impl Create {
             let free_bytes = resources
                 .memory_bytes
                 .saturating_sub(resources.taken_memory_bytes);
-            let rank = (nodes.admin.is_fit(channel.clone()).await, free_bytes);
+            let has_network = VmsClient::new(channel.clone())
+                .ensure_supported(hardware)
+                .await
+                .is_ok();
+            let rank = (
+                has_network,
+                nodes.admin.is_fit(channel.clone()).await,
+                free_bytes,
+            );
             let Some(name) = &self.image else {
                 return Ok((rank, None));
             };
@@ -201,15 +223,4 @@ pub(super) fn parse_disk(text: &str) -> Result<Disk, &'static str> {
         }
     }
     Ok(disk)
-}
-
-pub(super) fn parse_port(text: &str) -> Result<PortForward, &'static str> {
-    let ports = text
-        .split_once(':')
-        .and_then(|(node, guest)| node.parse().ok().zip(guest.parse().ok()));
-    let (node_port, guest_port) = ports.ok_or("expected two ports, such as 2222:22")?;
-    Ok(PortForward {
-        node_port,
-        guest_port,
-    })
 }

@@ -1,11 +1,12 @@
 //! `blixard vm edit`.
 
-use blixard_services::vm::{Disk, Hardware, PortForward, VmSpec};
+use blixard_services::vm::{Disk, VmSpec};
 use clap::{ArgGroup, Args};
 
 use super::{
-    create::{NetworkKind, parse_disk, parse_port},
+    create::parse_disk,
     machine::Name,
+    network::{self, NetworkKind, Port, parse_port},
 };
 use crate::{
     cluster::{format::parse_size, nodes::Nodes},
@@ -33,15 +34,18 @@ pub(crate) struct Edit {
     /// Remove a disk; its file is not deleted
     #[arg(long, group = "changes", value_name = "FILE")]
     remove_disk: Vec<String>,
-    /// Forward a TCP port on the loopback interface of the node to the guest
-    #[arg(long, group = "changes", value_name = "NODE:GUEST", value_parser = parse_port)]
-    add_port: Vec<PortForward>,
+    /// Forward a TCP port of the node to the guest; it listens on 127.0.0.1, or on an address that `vm.port_addresses` lists
+    #[arg(long, group = "changes", value_name = "[ADDRESS:]NODE:GUEST", value_parser = parse_port)]
+    add_port: Vec<Port>,
     /// Stop forwarding a port of the node
     #[arg(long, group = "changes", value_name = "NODE")]
     remove_port: Vec<u16>,
     /// Network access of the guest
     #[arg(long, group = "changes", value_name = "KIND")]
     network: Option<NetworkKind>,
+    /// Connect the guest to this bridge of the node, which `vm.bridges` must list
+    #[arg(long, group = "changes", value_name = "NAME", conflicts_with_all = ["network", "add_port"])]
+    bridge: Option<String>,
     /// Versioned machine type of QEMU, such as pc-q35-10.0
     #[arg(long, group = "changes", value_name = "TYPE")]
     machine_type: Option<String>,
@@ -54,11 +58,13 @@ impl Edit {
     pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
         let machine = self.name.find(nodes).await?;
         let spec = self.apply(machine.vm.spec.clone())?;
-        let hardware = Hardware::default()
+        let hardware = network::hardware(self.network, self.bridge.as_deref(), &self.add_port)
             .with_machine_type(self.machine_type.unwrap_or_default())
-            .with_cpu_model(self.cpu_model.unwrap_or_default())
-            .with_network(self.network.map(Into::into).unwrap_or_default());
-        machine.print(&machine.edit(spec, hardware).await?)
+            .with_cpu_model(self.cpu_model.unwrap_or_default());
+        network::check(nodes, machine.node, &hardware).await?;
+        let edited = machine.edit(spec, hardware.clone()).await?;
+        network::warn(&machine, &hardware).await;
+        machine.print(&edited)
     }
 
     fn apply(&self, mut spec: VmSpec) -> Result<VmSpec> {
@@ -82,7 +88,10 @@ impl Edit {
                 .remove(index.ok_or_else(|| lacks(format!("port {port}")))?);
         }
         add(&mut spec.disks, &self.add_disk);
-        add(&mut spec.ports, &self.add_port);
+        add(
+            &mut spec.ports,
+            &Vec::from_iter(self.add_port.iter().map(|it| it.forward)),
+        );
         Ok(spec)
     }
 }

@@ -1,6 +1,6 @@
 //! [`Machine`]: finds a machine in the cluster, and waits for the effect of a change.
 
-use blixard_node::control::{Fate, Placed};
+use blixard_node::control::{ControlClient, Fate, Placed};
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Hardware, MigrationPhase, Vm, VmEvent, VmSpec, VmState, Vms as _, VmsClient,
@@ -38,6 +38,16 @@ impl Name {
                 nodes.clone()
             })
             .await?;
+        if owners.found.is_empty()
+            && kept.is_empty()
+            && let Some((node, vm)) = self.unrecorded(nodes).await.pop()
+        {
+            return Err(Error::failed(format!(
+                "{} on node {node}: {}",
+                vm.name,
+                reason(&vm)
+            )));
+        }
         if let ([], Some(Placed { node, fate, .. })) = (
             &owners.found[..],
             kept.first().copied().or_else(|| known.first()),
@@ -72,6 +82,20 @@ impl Name {
             .unwrap_or_default();
         known.retain(|it| nodes.is_selected(it.node));
         known
+    }
+
+    /// Returns the machines without a record that have this name or UUID, with their nodes.
+    pub(super) async fn unrecorded(&self, nodes: &Nodes) -> Vec<(u64, Vm)> {
+        let answers = nodes
+            .quietly()
+            .ask(async |it| ControlClient::new(it).all_unrecorded().await)
+            .await;
+        let all = answers
+            .into_iter()
+            .flat_map(|it| it.found)
+            .flat_map(|(node, all)| all.into_iter().map(move |it| (node, it)));
+        all.filter(|(_, it)| it.name == self.name || it.uuid == self.name)
+            .collect()
     }
 
     pub(super) async fn owners(&self, nodes: &Nodes) -> Result<Answers<Vm>> {

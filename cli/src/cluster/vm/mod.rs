@@ -6,6 +6,7 @@ mod create;
 mod edit;
 mod lost;
 mod machine;
+mod network;
 mod snapshot;
 mod view;
 

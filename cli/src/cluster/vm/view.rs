@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use blixard_node::control::{Fate, Placed};
+use blixard_node::control::{ControlClient, Fate, Placed};
 use blixard_rpc::Code;
 use blixard_services::vm::{Vm, Vms as _, VmsClient};
 use futures_util::future::try_join_all;
@@ -23,12 +23,13 @@ use crate::{
 pub(super) async fn list(nodes: &Nodes) -> Result<()> {
     let nodes = &nodes.without_waiting();
     let lists = nodes.ask(async |channel| {
-        let (vms, mut all, mut page) = (VmsClient::new(channel), Vec::new(), String::new());
+        let (vms, mut all, mut page) = (VmsClient::new(channel.clone()), Vec::new(), String::new());
         loop {
             let next = vms.list(page).await?;
             all.extend(next.vms);
             page = next.next_page;
             if page.is_empty() {
+                all.extend(ControlClient::new(channel).all_unrecorded().await?);
                 return Ok(all);
             }
         }
@@ -116,6 +117,7 @@ pub(super) async fn show(
         ("cpus", vm.spec.cpus.to_string()),
         ("memory", size(vm.spec.memory_bytes)),
     ];
+    let listeners = hardware.clone().unwrap_or_default();
     if let Some(hardware) = hardware {
         let mut fields = to_json("vm.v1.Hardware", *node, &hardware)?;
         if let Some(fields) = fields.as_object_mut() {
@@ -126,6 +128,8 @@ pub(super) async fn show(
             ("machine", hardware.machine_type),
             ("cpu model", hardware.cpu_model),
             ("network", word(hardware.network)),
+            ("bridge", hardware.bridge),
+            ("mac address", hardware.mac_address),
         ]);
     }
     if let Some(boot) = vm.spec.kernel.clone() {
@@ -148,12 +152,10 @@ pub(super) async fn show(
             ),
         )
     }));
-    rows.extend(
-        vm.spec
-            .ports
-            .iter()
-            .map(|it| ("port", format!("{}:{}", it.node_port, it.guest_port))),
-    );
+    rows.extend(vm.spec.ports.iter().map(|it| {
+        let port = format!("{}:{}", listeners.listener(it.node_port), it.guest_port);
+        ("port", port.trim_start_matches("127.0.0.1:").to_owned())
+    }));
     rows.extend(
         vm.health_checks
             .first()

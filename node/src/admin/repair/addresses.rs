@@ -1,11 +1,11 @@
 //! `node repair addresses`.
 
 use std::{
-    fs,
     net::{SocketAddr, UdpSocket},
     path::Path,
 };
 
+use blixard_rpc::small_file;
 use toml_edit::{DocumentMut, Item, Table, Value, value};
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
     },
     edit::{keep_copy, load, recorded_members, replace},
 };
-use crate::{Failure, config::NodeConfig};
+use crate::{Failure, config::NodeConfig, output::say};
 
 pub(super) fn run(path: &Path, arguments: &[String]) -> Result<(), Failure> {
     let hosts = parse_hosts(arguments, resolve)?;
@@ -24,12 +24,12 @@ pub(super) fn run(path: &Path, arguments: &[String]) -> Result<(), Failure> {
     } else {
         of_node(path, &hosts)?
     }
-    println!(
+    say!(
         "{} has the new addresses. Run this command for the file of every node and the folder of every client, and start or restart the nodes. Then:",
         path.display()
     );
     for (id, host) in hosts {
-        println!("  blixard member address {id} --host {}", host.name);
+        say!("  blixard member address {id} --host {}", host.name);
     }
     Ok(())
 }
@@ -71,7 +71,7 @@ fn of_node(file: &Path, hosts: &Hosts) -> Result<(), Failure> {
         ""
     };
     let recorded = recorded.unwrap_or_default();
-    let mut document: DocumentMut = fs::read_to_string(file)?.parse()?;
+    let mut document: DocumentMut = small_file::read_to_string(file)?.parse()?;
     let mut tables = std::mem::take(&mut document["members"])
         .into_array_of_tables()
         .unwrap_or_default();

@@ -23,6 +23,7 @@ use crate::{
     control::repaired_name,
     durable::{self, beside},
     layout::Layout,
+    output::say,
     relays::Relays,
 };
 
@@ -55,7 +56,7 @@ pub(super) fn run(file: &Path, folder: &Path) -> Result<(), Failure> {
         Gate::check(it).map(drop)
     })?;
     durable::rename(&draft, folder)?;
-    println!(
+    say!(
         "{0} has the keys of the administrator {1}. Start node {2}, or send it SIGHUP. The other nodes accept the keys as soon as there is a leader. Then:\n  \
          blixard member ls --cluster {0}\nRemove the lost administrators with `blixard member rm KEY`. The key of the first administrator is in {3}.",
         folder.display(),

@@ -3,11 +3,13 @@
 use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 
 use blixard_raft_transport::openraft::{MemberInfo, recover};
+use blixard_rpc::small_file;
 
 use crate::{
     Failure,
     config::{MemberSettings, NodeConfig},
     durable::{self, beside},
+    output::say,
     replica::Kv,
 };
 
@@ -49,7 +51,7 @@ pub(super) fn replace(
     check: impl FnOnce(&Path) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let file = file.canonicalize()?;
-    if fs::read_to_string(&file)? == text {
+    if small_file::read_to_string(&file)? == text {
         return Ok(());
     }
     let draft = beside(&file, ".new");
@@ -76,7 +78,7 @@ pub(super) fn keep_copy(file: &Path) -> io::Result<()> {
     fs::copy(file, &draft)?;
     copy_access(file, &draft)?;
     durable::rename(&draft, &copy)?;
-    println!("The old file is kept as {}.", copy.display());
+    say!("The old file is kept as {}.", copy.display());
     Ok(())
 }
 

@@ -4,33 +4,36 @@
 //! leader may be out of reach. The node therefore notes its recorded folder beside its key.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use blixard_raft_transport::openraft::StoreId;
-use blixard_rpc::{Result, Status, call::Request, status::OneLine};
+use blixard_rpc::{Result, Status, call::Request, small_file, status::OneLine};
 
 use super::super::shared::Shared;
-use crate::{cluster::enter, config::NodeConfig, durable};
+use crate::{cluster::enter, config::NodeConfig, durable, folders::Folders};
 
 #[derive(Debug)]
 pub(crate) struct OwnFolder {
     shared: Shared,
     data: PathBuf,
+    folders: Arc<Folders>,
     file: Option<PathBuf>,
     /// Id of the folder with which this node has last followed a leader.
     noted: Mutex<Option<String>>,
 }
 
 impl OwnFolder {
-    pub(crate) fn open(shared: Shared, config: &NodeConfig) -> Self {
+    pub(crate) fn open(shared: Shared, config: &NodeConfig, folders: Arc<Folders>) -> Self {
         let file = note_file(config);
-        let noted = file.as_ref().and_then(|it| fs::read_to_string(it).ok());
+        let noted = file
+            .as_ref()
+            .and_then(|it| small_file::read_to_string(it).ok());
         let noted = Mutex::new(noted.map(|it| it.trim().to_owned()));
         Self {
             shared,
+            folders,
             data: config.node.data.clone(),
             file,
             noted,
@@ -45,18 +48,37 @@ impl OwnFolder {
         }
     }
 
-    /// Refuses the calls that report or store machines and images, unless the folder is the right one.
+    /// Refuses the calls that report or store machines and images, unless the folder is the right one. With the data of an earlier
+    /// generation, the node only says what is wrong with it.
     pub(crate) fn check(&self, request: &Request) -> Result<()> {
-        let is_guarded = GUARDED
-            .iter()
-            .any(|it| request.method.path().starts_with(it));
-        let problem = is_guarded.then(|| self.problem()).flatten();
-        problem.map_or(Ok(()), |why| Err(Status::unavailable(why)))
+        let is_any = |paths: &[&str]| paths.iter().any(|it| request.method.path().starts_with(it));
+        if let Err(status) = self.shared.check_generation()
+            && !is_any(&DIAGNOSTIC)
+        {
+            return Err(status);
+        }
+        if !is_any(&GUARDED) {
+            return Ok(());
+        }
+        // The registry is in the open files, and may be the only list of this node's machines.
+        let is_attached = || {
+            if is_any(&[REGISTRY]) {
+                Ok(())
+            } else {
+                self.folders.check_data()
+            }
+        };
+        self.problem()
+            .map_or_else(is_attached, Err)
+            .map_err(Status::unavailable)
     }
 
     /// Returns the reason why the folder does not count. Notes a folder that a leader has accepted.
     pub(crate) fn problem(&self) -> Option<String> {
         let (shared, id, own) = (&self.shared, self.shared.id, self.shared.replica.store_id());
+        if let Err(status) = shared.check_generation() {
+            return Some(status.message().to_owned());
+        }
         let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
         if noted.as_ref() == Some(&own) {
             return None;
@@ -97,8 +119,20 @@ fn write_note(file: &Path, id: &str) {
     }
 }
 
-const GUARDED: [&str; 5] = [
-    "/blixard.control.v1.ControlService/Machines",
+const DIAGNOSTIC: [&str; 5] = [
+    "/blixard.node.v1.",
+    "/blixard.status.v1.",
+    "/blixard.inspect.v1.",
+    "/grpc.",
+    "/blixard.control.v1.ControlService/Removal",
+];
+
+const REGISTRY: &str = "/blixard.control.v1.ControlService/Machines";
+
+const GUARDED: [&str; 7] = [
+    "/blixard.control.v1.ControlService/Adopt",
+    "/blixard.control.v1.ControlService/Unrecorded",
+    REGISTRY,
     "/blixard.vm.v1.",
     "/blixard.image.v1.",
     "/blixard.cluster.v1.ClusterService/BackUp",

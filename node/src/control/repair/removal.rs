@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use blixard_rpc::{CallOptions, Context, Result, Status};
-use blixard_services::vm::{VmHost, qemu::Qemu};
+use blixard_services::{
+    status::{ClusterSource as _, Reachability},
+    vm::{VmHost, qemu::Qemu},
+};
 use futures_util::future::join_all;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::{
@@ -14,7 +18,7 @@ use super::super::{
     registry::{self, should_run},
     shared::Shared,
 };
-use crate::{cluster::gate::Gate, monitor::inventory::all_machines};
+use crate::{cluster::gate::Gate, generation::is_earlier, monitor::inventory::all_machines};
 
 /// Tells a node whether it still belongs to the cluster. `member` is its id if it is a member.
 pub(crate) async fn verdict(
@@ -23,6 +27,16 @@ pub(crate) async fn verdict(
     cx: &Context,
     member: Option<u64>,
 ) -> Result<Removal> {
+    // Members that do not reach the recovered cluster learn of it from each other.
+    if let (Err(_), Some(term)) = (shared.check_generation(), shared.generation.term()) {
+        return Ok(Removal {
+            term,
+            ..Removal::default()
+        });
+    }
+    shared
+        .leader()
+        .ok_or_else(|| Status::unavailable("this node knows no leader"))?;
     let (term, index) = shared.replica.position();
     let answer = |is_member, is_lost| {
         Ok(Removal {
@@ -37,9 +51,13 @@ pub(crate) async fn verdict(
         let is_lost = shared.is_superseded(id, store);
         return answer(!is_lost, is_lost);
     }
-    let node = gate
-        .removed_node(cx.peer())
-        .ok_or_else(|| Status::not_found("the caller was not removed"))?;
+    let Some(node) = gate.removed_node(cx.peer()) else {
+        // A recovery drops members without removing their keys. Only callers that name their folder compare the position.
+        return match cx.metadata().get(FOLDER) {
+            Some(_) if is_earlier(1, term) => answer(false, false),
+            _ => Err(Status::not_found("the caller was not removed")),
+        };
+    };
     let machines = registry::of_node(&shared.replica, node).await?;
     // If another host has taken the id, it may have restored the machines.
     let successor = shared
@@ -62,6 +80,10 @@ pub(crate) async fn verdict(
 pub(crate) async fn watch_removal(shared: Shared, machines: Option<VmHost<Qemu>>) {
     let (mut asked, mut removed_at) = (Instant::now(), None);
     loop {
+        if shared.check_generation().is_err() && removed_at.is_none() {
+            removed_at = shared.generation.term().map(|term| (term, 0));
+            shared.replica.set_removed(true);
+        }
         sleep(INTERVAL).await;
         let is_led = || shared.leader().is_some() && shared.directory.has_id(shared.id);
         if removed_at
@@ -70,12 +92,13 @@ pub(crate) async fn watch_removal(shared: Shared, machines: Option<VmHost<Qemu>>
         {
             shared.replica.set_removed(false);
         }
-        if !shared.is_formed() || is_led() && asked.elapsed() < INTERVAL_WITH_LEADER {
+        if !shared.is_formed()
+            || is_led() && !misses_a_member(&shared) && asked.elapsed() < INTERVAL_WITH_LEADER
+        {
             continue;
         }
         asked = Instant::now();
-        let is_passive = removed_at.is_some() || is_led() && shared.leader() != Some(shared.id);
-        if is_passive && !runs_any(machines.as_ref()).await {
+        if removed_at.is_some() && !runs_any(machines.as_ref()).await {
             continue;
         }
         let answers = ask(&shared).await;
@@ -110,19 +133,42 @@ pub(crate) async fn watch_removal(shared: Shared, machines: Option<VmHost<Qemu>>
     }
 }
 
+/// Returns whether this node leads, and a member does not follow. That member may have been recovered.
+fn misses_a_member(shared: &Shared) -> bool {
+    shared.leader() == Some(shared.id)
+        && shared.replica.cluster().cluster().is_ok_and(|it| {
+            it.members
+                .iter()
+                .any(|it| it.id != shared.id && it.reachable != Reachability::Reachable)
+        })
+}
+
 async fn runs_any(host: Option<&VmHost<Qemu>>) -> bool {
     let Some(host) = host else { return false };
     all_machines(host)
         .await
         .is_ok_and(|it| it.0.iter().any(should_run))
+        || unrecorded_guests(host).await.next().is_some()
+}
+
+async fn unrecorded_guests(host: &VmHost<Qemu>) -> impl Iterator<Item = Pid> {
+    host.unrecorded()
+        .await
+        .into_iter()
+        .flatten()
+        .filter_map(|it| Pid::from_raw(it.process?.pid.cast_signed()))
 }
 
 async fn ask(shared: &Shared) -> Vec<Removal> {
     let asked = shared.others().map(|it| async move {
-        ControlClient::new(shared.directory.channel_to(it)?)
-            .with(CallOptions::new().metadata(FOLDER, shared.replica.store_id().as_str()))
-            .removal(&Context::background())
-            .await
+        let member = ControlClient::new(shared.directory.channel_to(it)?)
+            .with(CallOptions::new().metadata(FOLDER, shared.replica.store_id().as_str()));
+        let answer = member.removal(&Context::background()).await?;
+        // This takes effect at once, while other members may take seconds to answer.
+        if is_earlier(shared.replica.term(), answer.term) {
+            shared.generation.learn(answer.term);
+        }
+        Ok::<_, Status>(answer)
     });
     join_all(asked).await.into_iter().flatten().collect()
 }
@@ -139,6 +185,10 @@ async fn announce(shared: &Shared) {
 }
 
 async fn stop_all(host: &VmHost<Qemu>) -> Result<()> {
+    for guest in unrecorded_guests(host).await {
+        // This fails if the process has just ended.
+        let _ = kill_process(guest, Signal::TERM);
+    }
     let machines = all_machines(host).await?.0;
     join_all(machines.iter().map(|vm| stop_copy(host, vm)))
         .await

@@ -1,5 +1,10 @@
 //! [`Hardware`]: the virtual hardware of a machine that its specification does not describe.
 
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
+};
+
 use blixard_rpc::message;
 
 /// Virtual hardware of a machine, in addition to its specification. It stays the same when the hypervisor is upgraded, and moves with the
@@ -15,6 +20,12 @@ pub struct Hardware {
     pub cpu_model: String,
     /// Network access of the guest.
     pub network: Network,
+    /// Name of the bridge on the node. Set if `network` is `Bridge`.
+    pub bridge: String,
+    /// MAC address of the guest on a bridge. The node chooses it when the machine joins one, and requests cannot change it.
+    pub mac_address: String,
+    /// IPv4 addresses on which forwarded ports listen, by the port of the node. All other ports listen on `127.0.0.1`.
+    pub port_addresses: BTreeMap<u32, String>,
 }
 
 impl Hardware {
@@ -39,6 +50,40 @@ impl Hardware {
         self
     }
 
+    /// Connects the guest to an existing bridge of the node.
+    #[must_use]
+    pub fn with_bridge(mut self, bridge: impl Into<String>) -> Self {
+        self.bridge = bridge.into();
+        self.with_network(Network::Bridge)
+    }
+
+    /// Sets the address on which a forwarded port of the node listens.
+    #[must_use]
+    pub fn with_port_address(mut self, node_port: u16, address: Ipv4Addr) -> Self {
+        self.port_addresses
+            .insert(node_port.into(), address.to_string());
+        self
+    }
+
+    /// Returns the address on which a forwarded port of the node listens.
+    #[must_use]
+    pub fn listener(&self, node_port: u16) -> SocketAddr {
+        let chosen = self
+            .port_addresses
+            .get(&node_port.into())
+            .and_then(|it| it.parse().ok());
+        (chosen.unwrap_or(Ipv4Addr::LOCALHOST), node_port).into()
+    }
+
+    /// Returns whether a bridge, a MAC address or an address of a port is set. Nodes up to 0.1.1 drop these fields, so ask a node with
+    /// `CheckHardware` before you send them.
+    #[must_use]
+    pub fn needs_check(&self) -> bool {
+        !self.bridge.is_empty()
+            || !self.mac_address.is_empty()
+            || self.port_addresses.values().any(|it| it != LOOPBACK)
+    }
+
     /// Takes the fields that are not set from `other`.
     #[cfg(all(feature = "vm-host", target_os = "linux"))]
     pub(crate) fn or(mut self, other: &Self) -> Self {
@@ -51,9 +96,23 @@ impl Hardware {
         if self.network == Network::Unspecified {
             self.network = other.network;
         }
+        if self.bridge.is_empty() {
+            self.bridge.clone_from(&other.bridge);
+        }
+        if self.mac_address.is_empty() {
+            self.mac_address.clone_from(&other.mac_address);
+        }
+        for (port, address) in &other.port_addresses {
+            self.port_addresses
+                .entry(*port)
+                .or_insert_with(|| address.clone());
+        }
         self
     }
 }
+
+/// Address of a forwarded port for which none was chosen.
+pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
 /// Network access of a guest.
 #[message]
@@ -68,6 +127,8 @@ pub enum Network {
     /// The guest opens connections through the node. It reaches every address that the node reaches, and the loopback interface of the node
     /// at `10.0.2.2`.
     Nat = 2,
+    /// The guest is a host of its own on a bridge of the node. It has no forwarded ports.
+    Bridge = 3,
     /// A value that this version does not know. The request is rejected.
     #[unknown]
     Other(i32),
@@ -80,3 +141,9 @@ pub struct GetHardwareResponse {
     /// Hardware of the machine.
     pub hardware: Hardware,
 }
+
+/// Response of `CheckHardware`.
+#[message]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CheckHardwareResponse {}

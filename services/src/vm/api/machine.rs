@@ -58,8 +58,8 @@ pub struct VmSpec {
     pub kernel: Option<KernelBoot>,
     /// Disks, in the order in which the guest sees them.
     pub disks: Vec<Disk>,
-    /// TCP ports on the loopback interface of the node that are forwarded to the guest. The guest has no other network access, unless
-    /// `Edit` enables NAT.
+    /// TCP ports on the loopback interface of the node that are forwarded to the guest. The `Hardware` of the machine can choose
+    /// other addresses, and can give the guest further network access.
     pub ports: Vec<PortForward>,
     /// Action when the guest resets itself.
     pub on_reset: ResetPolicy,

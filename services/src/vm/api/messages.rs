@@ -82,6 +82,8 @@ changed! {
     CancelMigrationResponse,
     /// Response of `Edit`.
     EditResponse,
+    /// Response of `CreateWithHardware`.
+    CreateWithHardwareResponse,
 }
 
 /// Response of `Get`.

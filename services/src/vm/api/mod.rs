@@ -9,7 +9,9 @@ mod service;
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub(crate) mod validate;
 
-pub use hardware::{GetHardwareResponse, Hardware, Network};
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
+pub(crate) use hardware::LOOPBACK;
+pub use hardware::{CheckHardwareResponse, GetHardwareResponse, Hardware, Network};
 pub use health::{HealthCheck, HealthCheckStatus, Probe, RecoveryPolicy, VmHealth};
 pub use machine::{
     Cause, DesiredState, Disk, DiskFormat, KernelBoot, PortForward, Reason, ResetPolicy, Vm,
@@ -17,11 +19,12 @@ pub use machine::{
 };
 pub use messages::{
     AddHealthCheckResponse, CancelMigrationResponse, Change, ConsoleRequest, ConsoleResponse,
-    CreateResponse, CreateSnapshotResponse, DeleteResponse, DeleteSnapshotResponse, EditResponse,
-    EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse, ListResponse,
-    ListSnapshotsResponse, MigrateResponse, PauseResponse, RemoveHealthCheckResponse,
-    ResourcesResponse, RestartResponse, RestoreSnapshotResponse, ResumeResponse,
-    SetRecoveryResponse, Snapshot, StartResponse, StopResponse, VmEvent, VmUsage, WatchResponse,
+    CreateResponse, CreateSnapshotResponse, CreateWithHardwareResponse, DeleteResponse,
+    DeleteSnapshotResponse, EditResponse, EnableHealthCheckResponse, GetResponse,
+    ListHealthChecksResponse, ListResponse, ListSnapshotsResponse, MigrateResponse, PauseResponse,
+    RemoveHealthCheckResponse, ResourcesResponse, RestartResponse, RestoreSnapshotResponse,
+    ResumeResponse, SetRecoveryResponse, Snapshot, StartResponse, StopResponse, VmEvent, VmUsage,
+    WatchResponse,
 };
 pub use migration::{
     CarryRequest, CarryResponse, EndMigrationResponse, Migration, MigrationMode, MigrationPhase,

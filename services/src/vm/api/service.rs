@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use blixard_rpc::{Context, Result, Status, Streaming, iroh_service};
+use blixard_rpc::{Code, Context, Result, Status, Streaming, iroh_service};
 
 use super::{
-    hardware::{GetHardwareResponse, Hardware},
+    hardware::{CheckHardwareResponse, GetHardwareResponse, Hardware},
     health::{HealthCheck, RecoveryPolicy},
     machine::VmSpec,
     messages::{
         AddHealthCheckResponse, CancelMigrationResponse, Change, ConsoleRequest, ConsoleResponse,
-        CreateResponse, CreateSnapshotResponse, DeleteResponse, DeleteSnapshotResponse,
-        EditResponse, EnableHealthCheckResponse, GetResponse, ListHealthChecksResponse,
-        ListResponse, ListSnapshotsResponse, MigrateResponse, PauseResponse,
-        RemoveHealthCheckResponse, ResourcesResponse, RestartResponse, RestoreSnapshotResponse,
-        ResumeResponse, SetRecoveryResponse, StartResponse, StopResponse, WatchResponse,
+        CreateResponse, CreateSnapshotResponse, CreateWithHardwareResponse, DeleteResponse,
+        DeleteSnapshotResponse, EditResponse, EnableHealthCheckResponse, GetResponse,
+        ListHealthChecksResponse, ListResponse, ListSnapshotsResponse, MigrateResponse,
+        PauseResponse, RemoveHealthCheckResponse, ResourcesResponse, RestartResponse,
+        RestoreSnapshotResponse, ResumeResponse, SetRecoveryResponse, StartResponse, StopResponse,
+        WatchResponse,
     },
     migration::{
         CarryRequest, CarryResponse, EndMigrationResponse, MigrationMode, ReceiveRequest,
@@ -283,5 +284,52 @@ pub trait Vms {
         Err(Status::unimplemented(
             "this node does not report the hardware of machines",
         ))
+    }
+
+    /// Creates a machine like `Create`, and gives it its hardware in the same commit. An existing machine keeps its hardware.
+    #[rpc(max_message = "256 KiB")]
+    async fn create_with_hardware(
+        &self,
+        _name: String,
+        _spec: VmSpec,
+        _hardware: Hardware,
+        _change: Change,
+    ) -> Result<CreateWithHardwareResponse> {
+        Err(Status::unimplemented(
+            "this node cannot create machines with their hardware",
+        ))
+    }
+
+    /// Fails with `FAILED_PRECONDITION` unless machines of this node can use the bridge and the addresses in `hardware`.
+    #[rpc(idempotent, deadline = "10s", max_message = "256 KiB")]
+    async fn check_hardware(&self, #[tag(1)] _hardware: Hardware) -> Result<CheckHardwareResponse> {
+        Err(Status::unimplemented(
+            "this node supports neither bridges nor addresses of ports",
+        ))
+    }
+}
+
+impl VmsClient {
+    /// Calls `CheckHardware` if the hardware [needs that](Hardware::needs_check).
+    ///
+    /// # Errors
+    /// Returns `UNIMPLEMENTED` if the node needs an upgrade, and the errors of the call.
+    pub async fn ensure_supported(&self, hardware: &Hardware) -> Result<()> {
+        if !hardware.needs_check() {
+            return Ok(());
+        }
+        match self.check_hardware(hardware.clone()).await {
+            // Nodes require the role admin for methods that they do not know.
+            Err(status)
+                if status.code() == Code::Unimplemented
+                    || status.code() == Code::PermissionDenied
+                        && status.message().contains("role admin") =>
+            {
+                Err(Status::unimplemented(
+                    "the node needs an upgrade for bridges and for addresses of ports",
+                ))
+            }
+            checked => checked.map(drop),
+        }
     }
 }

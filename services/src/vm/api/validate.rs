@@ -13,7 +13,7 @@ use blixard_rpc::{Result, Status};
 use super::{
     hardware::{Hardware, Network},
     health::{HealthCheck, Probe, RecoveryPolicy},
-    machine::{PortForward, ResetPolicy, VmSpec},
+    machine::{ResetPolicy, VmSpec},
 };
 
 /// Maximum length of the name of a machine or a health check, in bytes.
@@ -86,6 +86,30 @@ pub(crate) fn hardware(hardware: &Hardware) -> Result<()> {
                 "a machine type or a processor model has at most {MAX_MODEL_BYTES} letters, digits and .-_+, such as pc-q35-7.2 or x86-64-v3"
             )));
         }
+    }
+    let bridge = &hardware.bridge;
+    if bridge.len() > MAX_BRIDGE_BYTES
+        || !bridge.bytes().all(is_allowed)
+        || bridge.is_empty() == (hardware.network == Network::Bridge)
+    {
+        return Err(Status::invalid_argument(format!(
+            "a machine names a bridge exactly if its network is a bridge; the name has at most {MAX_BRIDGE_BYTES} letters, digits and .-_+"
+        )));
+    }
+    let is_mac = |text: &str| {
+        text.len() == 17
+            && text
+                .split(':')
+                .all(|it| it.len() == 2 && it.bytes().all(|it| it.is_ascii_hexdigit()))
+    };
+    if !hardware.mac_address.is_empty() && !is_mac(&hardware.mac_address) {
+        return Err(Status::invalid_argument("the MAC address is invalid"));
+    }
+    let addresses = &hardware.port_addresses;
+    if addresses.len() > MAX_PORTS || addresses.values().any(|it| it.parse::<Ipv4Addr>().is_err()) {
+        return Err(Status::invalid_argument(format!(
+            "each of the at most {MAX_PORTS} forwarded ports listens on an IPv4 address"
+        )));
     }
     match hardware.network {
         Network::Other(number) => Err(Status::invalid_argument(format!(
@@ -168,21 +192,31 @@ fn address(address: &str) -> Result<()> {
 }
 
 /// Checks that a probe connects only to a forwarded port of its machine, or to one of the `exceptions`.
-pub(crate) fn reach(probe: &Probe, ports: &[PortForward], exceptions: &[SocketAddr]) -> Result<()> {
+pub(crate) fn reach(
+    probe: &Probe,
+    listeners: &[SocketAddr],
+    exceptions: &[SocketAddr],
+) -> Result<()> {
     let (Probe::Http { address, .. } | Probe::Tcp { address }) = probe else {
         return Ok(());
     };
     let is_allowed = |address: SocketAddr| {
-        // Ports are forwarded on this address only. On other loopback addresses, the port may belong to another service.
-        let is_own = address.ip().to_canonical() == Ipv4Addr::LOCALHOST
-            && ports.iter().any(|port| port.node_port == address.port());
+        // On other addresses, the port may belong to another service.
+        let is_own = listeners.iter().any(|it| {
+            let ip = if it.ip().is_unspecified() {
+                Ipv4Addr::LOCALHOST.into()
+            } else {
+                it.ip()
+            };
+            (ip, it.port()) == (address.ip().to_canonical(), address.port())
+        });
         is_own || exceptions.contains(&address)
     };
     if address.parse().is_ok_and(is_allowed) {
         return Ok(());
     }
     Err(Status::failed_precondition(
-        "a health check reaches only the forwarded ports of its machine, at 127.0.0.1: forward the port, or add the address to HostConfig::health_check_addresses (in the file of a node, vm.health_check_addresses)",
+        "a health check reaches only the forwarded ports of its machine, at 127.0.0.1 or their chosen address: forward the port, or add the address to HostConfig::health_check_addresses (in the file of a node, vm.health_check_addresses)",
     ))
 }
 
@@ -203,6 +237,8 @@ pub(crate) fn recovery(policy: &RecoveryPolicy) -> Result<()> {
 }
 
 const MAX_ARGUMENTS: usize = 16;
+/// Maximum length of the name of an interface in Linux.
+const MAX_BRIDGE_BYTES: usize = 15;
 const MAX_MODEL_BYTES: usize = 64;
 const LEAST_TIME: Duration = Duration::from_millis(10);
 const MAX_TIME: Duration = Duration::from_secs(24 * 60 * 60);
@@ -213,10 +249,7 @@ mod tests {
 
     #[test]
     fn probes_reach_the_ports_of_their_machine_and_the_exceptions() {
-        let ports = [(8080, 80), (8443, 443)].map(|(node_port, guest_port)| PortForward {
-            node_port,
-            guest_port,
-        });
+        let ports = ["127.0.0.1:8080", "0.0.0.0:8443"].map(|it| it.parse().unwrap());
         let exceptions = ["192.0.2.7:80".parse().unwrap()];
         for (address, is_allowed) in [
             ("127.0.0.1:8080", true),

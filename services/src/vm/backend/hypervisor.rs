@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::Result;
+use blixard_rpc::{Result, Status};
 
 use super::{
     disk::OwnDisk,
@@ -92,6 +92,52 @@ pub trait Hypervisor: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Self::Guest>> + Send {
         let _ = hardware;
         self.launch(id, spec)
+    }
+
+    /// Checks that machines can use the bridge and the addresses in `hardware`. The default implementation supports neither.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION`, with a message that says what to do.
+    fn check_network(&self, hardware: &Hardware) -> impl Future<Output = Result<()>> + Send {
+        let refusal = hardware.needs_check().then(|| {
+            Status::failed_precondition(
+                "the hypervisor supports neither bridges nor addresses of ports",
+            )
+        });
+        std::future::ready(refusal.map_or(Ok(()), Err))
+    }
+
+    /// Frees the resources on the node that an ended process with this hardware has used.
+    fn release(&self, id: &MachineId, hardware: &Hardware) -> impl Future<Output = ()> + Send {
+        let _ = (id, hardware);
+        async {}
+    }
+
+    /// Returns the folder that [`remove`](Self::remove) deletes, if machines have one.
+    fn folder_of(&self, id: &MachineId) -> Option<PathBuf> {
+        let _ = id;
+        None
+    }
+
+    /// Returns the machines that have a folder, or a process from a previous daemon. The name is empty if it is unknown.
+    fn traces(&self) -> Vec<(MachineId, Option<VmProcess>)> {
+        Vec::new()
+    }
+
+    /// Starts a process like [`receive`](Self::receive). `hardware` has the recorded values that `form` does not contain.
+    ///
+    /// # Errors
+    /// The process could not be started, and does not exist.
+    fn receive_with(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        hardware: &Hardware,
+        form: &str,
+        disks: &[TransferDisk],
+    ) -> impl Future<Output = Result<Self::Guest>> + Send {
+        let _ = hardware;
+        self.receive(id, spec, form, disks)
     }
 
     /// Returns whether the node was rebooted since this process was started. The host then starts the machine again.

@@ -36,6 +36,8 @@ pub struct VmBackup {
     pub files: Vec<String>,
     /// Names of the machines whose snapshots are not part of the copy, because the machines were running.
     pub without_snapshots: Vec<String>,
+    /// Those of `files` that are missing, or in whose place is another file.
+    pub faulty_files: Vec<String>,
 }
 
 impl<H: Hypervisor> VmHost<H> {
@@ -45,7 +47,8 @@ impl<H: Hypervisor> VmHost<H> {
     /// # Errors
     /// Returns `ABORTED` if the machine was started or deleted meanwhile.
     pub async fn mark_restored(&self, name: &str) -> Result<()> {
-        let edit = |record: Option<&Record>, now| {
+        let hypervisor = Arc::clone(&self.0.shared.hypervisor);
+        let edit = move |record: Option<&Record>, now| {
             let mut record = record
                 .filter(|it| it.life.state == VmState::Created)
                 .and_then(|it| it.backed_up(now))
@@ -53,6 +56,7 @@ impl<H: Hypervisor> VmHost<H> {
                     Status::aborted("the machine was started or deleted during its restore")
                 })?;
             record.life.state = VmState::Stopped;
+            record.disks = hypervisor.own_disks(&record.id()?, &record.spec).len() as u32;
             Ok(Some(record))
         };
         self.0
@@ -164,6 +168,16 @@ impl<H: Hypervisor> VmHost<H> {
                     backup.without_snapshots.push(record.name.clone());
                 }
                 backup.machines.push(record.name.clone());
+                let faults = self
+                    .0
+                    .shared
+                    .records
+                    .get(&record.name)
+                    .into_iter()
+                    .flat_map(|it| self.0.shared.inspect(&it).faults);
+                backup
+                    .faulty_files
+                    .extend(faults.map(|it| it.image).filter(|it| !it.is_empty()));
                 let disks = record.spec.disks.iter().filter(|disk| is_own_file(disk));
                 files.extend(disks.map(|disk| disk.image.clone()));
             }

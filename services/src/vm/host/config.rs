@@ -1,6 +1,6 @@
 //! [`HostConfig`]: settings of a host.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use blixard_rpc::{Channel, Result};
 
@@ -10,6 +10,7 @@ use super::{
 };
 use crate::vm::{
     api::{DiskFormat, Vm},
+    keeper::Storage,
     migration::Nodes,
 };
 
@@ -23,6 +24,7 @@ pub struct HostConfig {
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) keep_free_bytes: Option<u64>,
     pub(crate) health_check_addresses: Vec<SocketAddr>,
+    pub(crate) storage: Option<Storage>,
 }
 
 impl HostConfig {
@@ -51,6 +53,23 @@ impl HostConfig {
     #[must_use]
     pub const fn exclusive_disks(mut self) -> Self {
         self.entry.has_exclusive_disks = true;
+        self
+    }
+
+    /// Makes the host recognise each writable disk by its file instead of its path, and describe each machine beside its disks.
+    ///
+    /// A start, a move or a snapshot then fails if another file or an older copy is in the place of a disk, until
+    /// [`VmHost::adopt`](super::VmHost::adopt) accepts that file. These steps also fail while `check_folders` fails, which it should do if
+    /// a folder of the host is not mounted. Call [`VmHost::survey`](super::VmHost::survey) every few seconds.
+    #[must_use]
+    pub fn verified_storage(
+        mut self,
+        check_folders: impl Fn() -> Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.storage = Some(Storage {
+            check: Arc::new(check_folders),
+            home: String::new(),
+        });
         self
     }
 

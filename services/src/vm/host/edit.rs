@@ -6,10 +6,10 @@ use blixard_rpc::{Code, Result, Status};
 
 use super::{entry::Entry, placeholder};
 use crate::vm::{
-    api::{Change, DesiredState, Disk, Hardware, VmSpec, VmState, validate},
+    api::{Change, DesiredState, Disk, Hardware, Network, VmSpec, VmState, validate},
     backend::{Hypervisor, is_own_file},
     keeper::HostState,
-    records::{Answer, Record, missing},
+    records::{Answer, Record, disk_name, missing},
 };
 
 /// Answers `Edit`.
@@ -25,11 +25,11 @@ pub(super) async fn edit<H: Hypervisor>(
     validate::spec(&spec)?;
     validate::hardware(&wanted)?;
     placeholder::check_spec(&spec)?;
-    let content = format!("Edit {spec:?} {wanted:?}");
+    let content = format!("Edit {spec:?} {}", digested(&wanted));
     // A repeated request gets its first response, so errors are reported only when the change is about to be made.
     let checked = shared.records.get(&name);
     let possible = match &checked {
-        Ok(record) => check_on_node(&*shared.hypervisor, record, &spec, &wanted).await,
+        Ok(record) => check_on_node(shared, record, &spec, &wanted).await,
         Err(status) => Err(status.clone()),
     };
     let files = entry.reserve_files(shared, &name, &spec).await;
@@ -38,41 +38,96 @@ pub(super) async fn edit<H: Hypervisor>(
     let named = name.clone();
     let edit = move |record: Option<&Record>, _| {
         let record = record.ok_or_else(|| missing(&named))?;
-        let hardware = wanted.or(&record.hardware());
-        if record.spec == spec && record.hardware() == hardware {
+        let edited = edited(record, &spec, &wanted);
+        if record.spec == spec && record.hardware() == edited.hardware() {
             return Ok(None);
         }
         check_state(record)?;
         check_overlays(record, &spec)?;
-        check_health_checks(record, &spec, &exceptions)?;
+        check_health_checks(record, &edited, &exceptions)?;
         possible?;
         if checked?.version != record.version {
             return Err(Status::aborted(format!(
                 "{named} was changed by another request: read it again"
             )));
         }
-        let mut edited = record.clone();
-        // The number of overlays that must exist stays the same.
-        edited.disks = record.disks.saturating_sub(own_files(&record.spec)) + own_files(&spec);
-        edited.spec = spec;
-        edited.set_hardware(hardware);
         Ok(Some(edited))
     };
     shared.records.change(&name, change, &content, edit).await
 }
 
+fn edited(record: &Record, spec: &VmSpec, wanted: &Hardware) -> Record {
+    let mut edited = record.clone();
+    // The number of overlays that must exist stays the same.
+    edited.disks = record.disks.saturating_sub(own_files(&record.spec)) + own_files(spec);
+    let is_written = |name: &str| {
+        spec.disks
+            .iter()
+            .enumerate()
+            .any(|(index, it)| !it.read_only && disk_name(index, it) == name)
+    };
+    edited.marks.disks.retain(|it| is_written(&it.name));
+    (edited.spec, edited.edition) = (spec.clone(), record.edition.max(1) + 1);
+    edited.set_hardware(wanted.clone().or(&record.hardware()));
+    edited
+}
+
+/// Returns the text by which a repeated request is recognised, also if a node of 0.1.1 has stored its digest.
+fn digested(wanted: &Hardware) -> String {
+    let Hardware {
+        machine_type,
+        cpu_model,
+        network,
+        ..
+    } = wanted;
+    if wanted.needs_check() || !wanted.port_addresses.is_empty() {
+        return format!("{wanted:?}");
+    }
+    format!(
+        "Hardware {{ machine_type: {machine_type:?}, cpu_model: {cpu_model:?}, network: {network:?} }}"
+    )
+}
+
+/// Checks that a new or edited machine can run on this node.
+pub(super) async fn check_machine<H: Hypervisor>(
+    shared: &HostState<H>,
+    record: &Record,
+    spec: &VmSpec,
+    wanted: &Hardware,
+) -> Result<()> {
+    shared.check_folders()?;
+    shared.hypervisor.check(spec, false).await?;
+    check_supported(
+        wanted,
+        &shared
+            .hypervisor
+            .hardware(&record.id()?, spec, wanted)
+            .await,
+    )?;
+    let hardware = edited(record, spec, wanted).hardware();
+    if !wanted.mac_address.is_empty() && wanted.mac_address != record.hardware().mac_address {
+        return Err(Status::invalid_argument(
+            "the node chooses the MAC address, so that it is unique: leave it empty",
+        ));
+    }
+    if hardware.network == Network::Bridge && !spec.ports.is_empty() {
+        return Err(Status::invalid_argument(
+            "a machine on a bridge is reached at its own address: remove its forwarded ports",
+        ));
+    }
+    shared.hypervisor.check_network(&hardware).await
+}
+
 /// Checks the change against the files and the hypervisor of the node.
-async fn check_on_node(
-    hypervisor: &impl Hypervisor,
+async fn check_on_node<H: Hypervisor>(
+    shared: &HostState<H>,
     record: &Record,
     spec: &VmSpec,
     wanted: &Hardware,
 ) -> Result<()> {
     check_state(record)?;
-    hypervisor.check(spec, false).await?;
-    let id = record.id()?;
-    let supported = hypervisor.hardware(&id, spec, wanted).await;
-    check_supported(wanted, &supported)?;
+    check_machine(shared, record, spec, wanted).await?;
+    let (hypervisor, id) = (&shared.hypervisor, record.id()?);
     if spec.disks == record.spec.disks {
         return Ok(());
     }
@@ -160,11 +215,11 @@ fn check_overlays(record: &Record, spec: &VmSpec) -> Result<()> {
 }
 
 /// Checks that no health check loses the port to which it connects.
-fn check_health_checks(record: &Record, spec: &VmSpec, exceptions: &[SocketAddr]) -> Result<()> {
+fn check_health_checks(record: &Record, edited: &Record, exceptions: &[SocketAddr]) -> Result<()> {
     for status in &record.health_checks {
         let reaches =
-            |spec: &VmSpec| validate::reach(&status.check.probe, &spec.ports, exceptions).is_ok();
-        if reaches(&record.spec) && !reaches(spec) {
+            |it: &Record| validate::reach(&status.check.probe, &it.listeners(), exceptions).is_ok();
+        if reaches(record) && !reaches(edited) {
             return Err(Status::failed_precondition(format!(
                 "the health check {} of {} connects to a port that would be removed: remove the health check first",
                 status.check.name, record.name

@@ -22,6 +22,7 @@ mod readers;
 mod receive;
 mod restore;
 mod service;
+mod unrecorded;
 mod vm_host;
 
 pub use backed_up::BackedUpVm;

@@ -115,6 +115,7 @@ pub(super) async fn receive<H: Hypervisor>(
     // Once a machine is recorded, its keeper must run to the end, even if the call is cancelled.
     tokio::spawn(async move {
         let admitted = async {
+            shared.check_folders()?;
             fetch_bases(&fetch, &readers, &peer, &record).await?;
             check_machine(&shared, &record, &offer).await?;
             check_files(&readers, &peer, &offer).await?;
@@ -212,6 +213,7 @@ async fn check_machine<H: Hypervisor>(
     record: &Record,
     offer: &TransferOffer,
 ) -> Result<()> {
+    shared.hypervisor.check_network(&record.hardware()).await?;
     shared.hypervisor.check(&record.spec, true).await?;
     let local = shared.hypervisor.files(&record.spec).await?;
     check_same_files(&record.name, &offer.files, &local)

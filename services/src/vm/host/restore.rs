@@ -34,8 +34,8 @@ impl<H: Hypervisor> VmHost<H> {
         overlays: impl Future<Output = Result<PathBuf>>,
     ) -> Result<Vm> {
         let shared = &self.0.shared;
-        let mut record = self.record_of(saved)?;
-        validate::hardware(hardware)?;
+        let mut record = self.record_of(saved, hardware)?;
+        shared.check_folders()?;
         self.0.fetch.bases(&record).await?;
         shared.hypervisor.check(&record.spec, false).await?;
         record.set_hardware(
@@ -49,7 +49,8 @@ impl<H: Hypervisor> VmHost<H> {
         self.record_restored(record, overlays.await?).await
     }
 
-    fn record_of(&self, saved: Vm) -> Result<Record> {
+    fn record_of(&self, saved: Vm, hardware: &Hardware) -> Result<Record> {
+        validate::hardware(hardware)?;
         validate::name("machine", &saved.name)?;
         validate::spec(&saved.spec)?;
         placeholder::check_spec(&saved.spec)?;
@@ -60,25 +61,33 @@ impl<H: Hypervisor> VmHost<H> {
                 validate::MAX_HEALTH_CHECKS
             )));
         }
+        let mut record = Record::new(saved.name, saved.spec, SystemTime::now());
+        record.set_hardware(hardware.clone());
         for it in &saved.health_checks {
             validate::health_check(&it.check)?;
             placeholder::check_probe(&it.check)?;
             validate::reach(
                 &it.check.probe,
-                &saved.spec.ports,
+                &record.listeners(),
                 &self.0.shared.health_check_addresses,
             )?;
         }
-        let mut record = Record::new(saved.name, saved.spec, SystemTime::now());
+
         (record.health_checks, record.recovery) = (saved.health_checks, saved.recovery);
-        // In the state `Created`, an edit could change the base images.
-        record.life.state = VmState::Stopped;
+        // In the state `Created`, an edit could change the base images. The machines of a backup all have a reason.
+        if saved.state != VmState::Created || saved.reason.is_some() {
+            record.life.state = VmState::Stopped;
+        }
+        record.life.reason = saved
+            .reason
+            .filter(|it| it.message.len() <= MAX_REASON_BYTES);
         Ok(record)
     }
 
     /// Checks the name and the files. The files stay reserved until the result is dropped.
-    async fn admit(&self, record: &Record) -> Result<impl Send + use<'_, H>> {
+    pub(super) async fn admit(&self, record: &Record) -> Result<impl Send + use<'_, H>> {
         let (shared, entry) = (&self.0.shared, &self.0.entry);
+        shared.check_folders()?;
         if shared.records.get(&record.name).is_ok() {
             return Err(exists(&record.name));
         }
@@ -96,8 +105,17 @@ impl<H: Hypervisor> VmHost<H> {
             let places = shared.hypervisor.places(&id, &spec)?.into_iter();
             let overlays = places.filter(|it| !is_own_file(&spec.disks[it.index as usize]));
             let overlays = Vec::from_iter(overlays.map(|it| it.file));
-            blocking(move || take_all(&folder, &overlays)).await??;
+            let taken = blocking(move || take_all(&folder, &overlays)).await??;
             record.disks = shared.hypervisor.own_disks(&id, &spec).len() as u32;
+            shared.check_folders()?;
+            if record.disks as usize
+                != taken + spec.disks.iter().filter(|it| is_own_file(it)).count()
+            {
+                return Err(Status::data_loss("a disk has vanished during the restore"));
+            }
+            if taken > 0 {
+                record.life.state = VmState::Stopped;
+            }
             let edit = move |known: Option<&Record>, _| match known {
                 Some(_) => Err(exists(&record.name)),
                 None => Ok(Some(record)),
@@ -116,8 +134,9 @@ impl<H: Hypervisor> VmHost<H> {
     }
 }
 
-/// Moves all files of a folder to the places with the same names.
-fn take_all(folder: &Path, places: &[PathBuf]) -> Result<()> {
+/// Moves all files of a folder to the places with the same names, and returns their number.
+fn take_all(folder: &Path, places: &[PathBuf]) -> Result<usize> {
+    let mut taken = 0;
     for file in fs::read_dir(folder)? {
         let name = file?.file_name();
         let place = places
@@ -128,12 +147,15 @@ fn take_all(folder: &Path, places: &[PathBuf]) -> Result<()> {
             })?;
         fs::rename(folder.join(name), place)?;
         fs::File::open(place.with_file_name("."))?.sync_all()?;
+        taken += 1;
     }
-    Ok(())
+    Ok(taken)
 }
 
-fn exists(name: &str) -> Status {
+pub(super) fn exists(name: &str) -> Status {
     Status::already_exists(format!(
         "there is a machine {name}: delete it first, or use another name"
     ))
 }
+
+const MAX_REASON_BYTES: usize = 256;

@@ -16,14 +16,15 @@ use super::{
 use crate::vm::{
     api::{
         AddHealthCheckResponse, CancelMigrationResponse, CarryRequest, CarryResponse, Change,
-        ConsoleRequest, ConsoleResponse, CreateResponse, CreateSnapshotResponse, DeleteResponse,
-        DeleteSnapshotResponse, DesiredState, EditResponse, EnableHealthCheckResponse,
-        EndMigrationResponse, GetHardwareResponse, GetResponse, Hardware, HealthCheck,
-        HealthCheckStatus, ListHealthChecksResponse, ListResponse, ListSnapshotsResponse,
-        MigrateResponse, Migration, MigrationMode, MigrationPhase, PauseResponse, ReceiveRequest,
-        ReceiveResponse, RecoveryPolicy, RemoveHealthCheckResponse, ResourcesResponse,
-        RestartResponse, RestoreSnapshotResponse, ResumeResponse, SetRecoveryResponse,
-        StartResponse, StopResponse, Vm, VmHealth, VmSpec, VmUsage, Vms, WatchResponse, validate,
+        CheckHardwareResponse, ConsoleRequest, ConsoleResponse, CreateResponse,
+        CreateSnapshotResponse, CreateWithHardwareResponse, DeleteResponse, DeleteSnapshotResponse,
+        DesiredState, EditResponse, EnableHealthCheckResponse, EndMigrationResponse,
+        GetHardwareResponse, GetResponse, Hardware, HealthCheck, HealthCheckStatus,
+        ListHealthChecksResponse, ListResponse, ListSnapshotsResponse, MigrateResponse, Migration,
+        MigrationMode, MigrationPhase, PauseResponse, ReceiveRequest, ReceiveResponse,
+        RecoveryPolicy, RemoveHealthCheckResponse, ResourcesResponse, RestartResponse,
+        RestoreSnapshotResponse, ResumeResponse, SetRecoveryResponse, StartResponse, StopResponse,
+        Vm, VmHealth, VmSpec, VmUsage, Vms, WatchResponse, validate,
     },
     backend::{Console, Hypervisor, SnapshotWork},
     machine::{DEFAULT_GRACE, Request},
@@ -33,6 +34,11 @@ use crate::vm::{
 impl<H: Hypervisor> VmHost<H> {
     async fn request(&self, name: String, request: Request, change: Change) -> Result<Answer> {
         validate::name("machine", &name)?;
+        if matches!(request, Request::Stop(grace) | Request::Restart(grace) if !grace.is_zero())
+            && let Ok(record) = self.0.shared.records.get(&name)
+        {
+            self.0.shared.check_stop(&record)?;
+        }
         let content = format!("{request:?}");
         let named = name.clone();
         let edit = move |record: Option<&Record>, now| {
@@ -109,22 +115,37 @@ macro_rules! changed_response {
 
 impl<H: Hypervisor> Vms for VmHost<H> {
     async fn create(&self, name: String, spec: VmSpec, change: Change) -> Result<CreateResponse> {
+        let created = self
+            .create_with_hardware(name, spec, Hardware::default(), change)
+            .await?;
+        changed_response!(CreateResponse, (created.vm, created.changed))
+    }
+
+    async fn create_with_hardware(
+        &self,
+        name: String,
+        spec: VmSpec,
+        wanted: Hardware,
+        change: Change,
+    ) -> Result<CreateWithHardwareResponse> {
         validate::name("machine", &name)?;
+        validate::hardware(&wanted)?;
         validate::spec(&spec)?;
         placeholder::check_spec(&spec)?;
         // The check only matters if the machine has to be created. An existing machine no longer needs its images, and a repeated request
         // gets the same response even if the images have changed since.
         let known = self.0.shared.records.get(&name);
         let hypervisor = &self.0.shared.hypervisor;
+        let mut new = Record::new(name.clone(), spec.clone(), SystemTime::now());
         let mut possible = match &known {
             Ok(record) if record.spec == spec => Ok(()),
-            _ => hypervisor.check(&spec, false).await,
+            _ => edit::check_machine(&self.0.shared, &new, &spec, &wanted).await,
         };
-        let mut new = Record::new(name.clone(), spec.clone(), SystemTime::now());
+
         if possible.is_ok() {
             new.set_hardware(
                 hypervisor
-                    .hardware(&new.id()?, &spec, &new.hardware())
+                    .hardware(&new.id()?, &spec, &wanted.clone().or(&new.hardware()))
                     .await,
             );
         }
@@ -137,7 +158,10 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         if known.is_err() && possible.is_ok() {
             possible = self.0.entry.before_create.run(&new).await;
         }
-        let content = format!("Create {spec:?}");
+        let mut content = format!("Create {spec:?}");
+        if wanted != Hardware::default() {
+            content += &format!(" {wanted:?}");
+        }
         let named = name.clone();
         let edit = move |record: Option<&Record>, _| match record {
             Some(record) if record.life.desired == DesiredState::Deleted => {
@@ -157,7 +181,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
             .records
             .change(&name, change, &content, edit)
             .await?;
-        changed_response!(CreateResponse, answer)
+        changed_response!(CreateWithHardwareResponse, answer)
     }
 
     async fn start(&self, name: String, change: Change) -> Result<StartResponse> {
@@ -305,7 +329,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
                     record.name, health_check.name
                 )));
             }
-            validate::reach(&health_check.probe, &record.spec.ports, &exceptions)?;
+            validate::reach(&health_check.probe, &record.listeners(), &exceptions)?;
             if record.health_checks.len() >= validate::MAX_HEALTH_CHECKS {
                 return Err(Status::resource_exhausted(format!(
                     "a machine has at most {} health checks: remove one first",
@@ -411,7 +435,18 @@ impl<H: Hypervisor> Vms for VmHost<H> {
                 "this node does not know the migration mode {number}: it may run an older version"
             )));
         }
-        self.0.shared.nodes.of(&node)?;
+        let (target, known) = (
+            self.0.shared.nodes.of(&node)?,
+            self.0.shared.records.get(&name),
+        );
+        let checked = known.map(|it| it.hardware()).unwrap_or_default();
+        // A repeated request gets its first response, so the refusal applies only to a new migration.
+        let possible = target.ensure_supported(&checked).await.map_err(|it| {
+            Status::failed_precondition(format!(
+                "{name} cannot move to node {node}: {}",
+                it.message()
+            ))
+        });
         let content = format!("Migrate {node} {mode:?}");
         let named = name.clone();
         let migration = Migration {
@@ -426,6 +461,14 @@ impl<H: Hypervisor> Vms for VmHost<H> {
                 .life
                 .migrate(migration, now)
                 .map_err(|status| with_subject(&named, &status))?;
+            if changed && record.hardware().needs_check() {
+                possible?;
+                if !checked.needs_check() {
+                    return Err(Status::aborted(format!(
+                        "{named} was edited meanwhile: try again"
+                    )));
+                }
+            }
             Ok(changed.then_some(record))
         };
         let records = &self.0.shared.records;
@@ -534,6 +577,12 @@ impl<H: Hypervisor> Vms for VmHost<H> {
     ) -> Result<EditResponse> {
         let answer = edit::edit(&self.0.shared, &self.0.entry, name, spec, hardware, change);
         changed_response!(EditResponse, answer.await?)
+    }
+
+    async fn check_hardware(&self, hardware: Hardware) -> Result<CheckHardwareResponse> {
+        validate::hardware(&hardware)?;
+        self.0.shared.hypervisor.check_network(&hardware).await?;
+        Ok(CheckHardwareResponse::default())
     }
 
     async fn get_hardware(&self, name: String) -> Result<GetHardwareResponse> {

@@ -18,11 +18,12 @@ use super::{
     receive::{Fetch, Readers},
 };
 use crate::{
+    data_folder::file_identity,
     redb_recovery,
     vm::{
         api::VmsServer,
         backend::Hypervisor,
-        keeper::{Consoles, DiskJobs, HostState, Keeper},
+        keeper::{Consoles, DiskJobs, HostState, Keeper, Storage},
         migration::Arrivals,
         records::{RECORDS_FILE, Records},
     },
@@ -108,9 +109,12 @@ impl<H: Hypervisor> VmHost<H> {
         let (sender, mut new_machines) = mpsc::unbounded_channel();
         let memory = config.memory_bytes;
         let memory = memory.unwrap_or_else(|| hypervisor.memory_bytes());
+        let records = Records::open(folder.join(RECORDS_FILE), memory, sender).await?;
+        let home = file_identity(&folder.join(RECORDS_FILE).metadata()?);
         let shared = HostState {
+            storage: config.storage.map(|it| Storage { home, ..it }),
             hypervisor: Arc::new(hypervisor),
-            records: Records::open(folder.join(RECORDS_FILE), memory, sender).await?,
+            records,
             consoles: Consoles::default(),
             disk_jobs: DiskJobs::default(),
             nodes: config.nodes,

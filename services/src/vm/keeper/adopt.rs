@@ -1,18 +1,35 @@
 //! Adoption of a machine after a restart of the daemon.
 
-use super::task::Keeper;
+use super::{description, task::Keeper};
 use crate::vm::{
     api::{Cause, Migration, MigrationPhase, Reason, VmState},
     backend::{Adoption, Guest, GuestEvent, GuestState, Hypervisor},
-    machine::Observation,
+    machine::{Observation, Request},
     records::Record,
 };
 
 impl<H: Hypervisor> Keeper<H> {
+    /// Completes a record that is older than the description beside its disks. It would lack the disks that were added since.
+    pub(super) async fn catch_up(&self) {
+        let (folder, record) = (self.shared.hypervisor.folder_of(&self.id), self.record());
+        let described = folder
+            .and_then(|it| description::read(&it))
+            .filter(|it| it.uuid == record.uuid && record.life.migration.is_none());
+        if let Some(described) = described
+            && self
+                .shared
+                .records
+                .observe(&record, move |it, _| it.catch_up(&described))
+                .await
+        {
+            tracing::warn!(machine = %self.id.name, "the record of a machine was outdated, and has got the settings that are stored beside its disks");
+        }
+    }
+
     /// Finds the process that a previous daemon has started for the machine. Returns `false` if the search was inconclusive and has to be
     /// repeated.
     pub(crate) async fn adopt(&mut self) -> bool {
-        let record = self.record();
+        let mut record = self.record();
         let recorded = record.process.as_ref();
         if let Some(migration) = &record.life.migration
             && record.life.state == VmState::Migrating
@@ -29,6 +46,26 @@ impl<H: Hypervisor> Keeper<H> {
             tracing::warn!(machine = %self.id.name, %status, "the disks of a machine could not be moved to their final paths");
         }
         let found = hypervisor.adopt(&self.id, &record.spec, recorded).await;
+        // Only a failed health check is recorded while its guest still runs. Any other such record is older than the guest, for example
+        // from a backup.
+        let is_unhealthy = record
+            .life
+            .reason
+            .as_ref()
+            .is_some_and(|it| it.cause == Cause::Unhealthy);
+        if !record.life.is_active()
+            && !is_unhealthy
+            && matches!(
+                found,
+                Adoption::Found(_, GuestState::Running | GuestState::Paused(_))
+            )
+        {
+            let runs = |record: &mut Record, now| {
+                record.life.request(Request::Start, now).unwrap_or_default()
+            };
+            self.shared.records.observe(&record, runs).await;
+            record = self.record();
+        }
         match (found, record.life.is_active()) {
             (Adoption::Found(guest, state), true) => {
                 tracing::info!(machine = %self.id.name, ?state, "a machine was adopted");

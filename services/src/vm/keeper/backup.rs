@@ -77,9 +77,22 @@ impl<H: Hypervisor> Keeper<H> {
             rests && *awaited.borrow()
         };
         let hypervisor = &self.shared.hypervisor;
+        let before = self.shared.inspect(record).faults;
         hypervisor
             .back_up(&self.id, &record.spec, folder, is_awaited)
-            .await
+            .await?;
+        // The backup names a disk that it lacks. It must not contain another file in its place.
+        for disk in before
+            .iter()
+            .chain(&self.shared.inspect(record).faults)
+            .filter(|it| it.image.is_empty())
+        {
+            let copy = folder.join(disk.file.file_name().unwrap_or_default());
+            if copy.exists() {
+                std::fs::remove_file(copy)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks whether the copies are complete, or not needed any more.

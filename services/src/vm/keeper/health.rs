@@ -73,7 +73,7 @@ impl HealthChecks {
 
     /// Checks whether a health check may reach its address.
     pub(crate) fn reach(&self, check: &HealthCheck, record: &Record) -> blixard_rpc::Result<()> {
-        validate::reach(&check.probe, &record.spec.ports, &self.exceptions)
+        validate::reach(&check.probe, &record.listeners(), &self.exceptions)
     }
 
     /// Starts, continues or stops the checks according to the state of the machine.

@@ -31,6 +31,21 @@ pub(crate) struct HostState<H> {
     pub(crate) keep_free_bytes: u64,
     /// Addresses that the health checks of all machines may reach.
     pub(crate) health_check_addresses: Arc<[SocketAddr]>,
+    pub(crate) storage: Option<Storage>,
+}
+
+/// The setting `HostConfig::verified_storage`.
+#[derive(Clone)]
+pub(crate) struct Storage {
+    pub(crate) check: Arc<dyn Fn() -> Result<()> + Send + Sync>,
+    /// Identity of the file with the records.
+    pub(crate) home: String,
+}
+
+impl fmt::Debug for Storage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Storage").field(&self.home).finish()
+    }
 }
 
 impl<H> Clone for HostState<H> {
@@ -41,6 +56,7 @@ impl<H> Clone for HostState<H> {
             consoles: self.consoles.clone(),
             disk_jobs: self.disk_jobs.clone(),
             nodes: self.nodes.clone(),
+            storage: self.storage.clone(),
             arrivals: self.arrivals.clone(),
             keep_free_bytes: self.keep_free_bytes,
             health_check_addresses: Arc::clone(&self.health_check_addresses),

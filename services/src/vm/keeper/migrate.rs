@@ -76,8 +76,18 @@ impl<H: Hypervisor> Keeper<H> {
         let mut form = String::new();
         if let Some(guest) = &mut self.guest {
             form = guest.form().await.map_err(plain)?;
+        } else if let Some(process) = hypervisor
+            .traces()
+            .into_iter()
+            .find_map(|(id, it)| it.filter(|_| id.uuid == self.id.uuid))
+        {
+            return Err(plain(Status::failed_precondition(format!(
+                "it still runs as process {}: see `blixard node status`",
+                process.pid
+            ))));
         }
         hypervisor.settle(&self.id, &record.spec).map_err(plain)?;
+        self.prove().await.map_err(plain)?;
         let disks = hypervisor.own_disks(&self.id, &record.spec);
         if live && !disks.is_empty() {
             let snapshots = match hypervisor.snapshots(&self.id, &record.spec).await {
@@ -133,6 +143,8 @@ impl<H: Hypervisor> Keeper<H> {
                 ))))
             })?);
         }
+        // The disks were read by their paths.
+        self.prove().await.map_err(plain)?;
         // From this commit on, the other node can take the machine.
         let nodes = &self.shared.nodes;
         nodes.check(&migration.node).map_err(plain)?;
@@ -203,8 +215,12 @@ impl<H: Hypervisor> Keeper<H> {
     async fn remove_moved(&mut self, migration: &Migration, held: Option<Duration>) {
         self.close().await;
         let record = self.record();
-        disks::remove(&self.unshared_disks(&record));
-        while let Err(status) = self.shared.hypervisor.remove(&self.id, &record.spec).await {
+        let remove = async || {
+            self.shared.check_folders()?;
+            disks::remove(&self.unshared_disks(&record));
+            self.remove_files(&record).await
+        };
+        while let Err(status) = remove().await {
             tracing::warn!(machine = %self.id.name, %status, "the files of a machine that has moved cannot be removed yet");
             sleep(RETRY).await;
         }
@@ -239,6 +255,9 @@ impl<H: Hypervisor> Keeper<H> {
             .flat_map(|other| hypervisor.named(&other.spec))
             .collect();
         let mut disks = hypervisor.own_disks(&self.id, &record.spec);
+        // A file that has replaced a disk was not sent.
+        let faults = self.shared.inspect(record).faults;
+        disks.retain(|disk| faults.iter().all(|it| it.file != disk.file));
         // A missing file does not have to be removed.
         disks.retain(|disk| {
             disk.file
@@ -326,15 +345,21 @@ impl<H: Hypervisor> Keeper<H> {
         let migration = record.life.migration.clone().unwrap_or_default();
         let live = migration.mode == MigrationMode::Live;
         let hypervisor = &self.shared.hypervisor;
-        let places = hypervisor.places(&self.id, &record.spec)?;
+        self.shared.check_folders()?;
+        let mut places = hypervisor.places(&self.id, &record.spec)?;
         let keep_free_bytes = self.shared.keep_free_bytes;
         let mut coming = IncomingDisks::new(&arrival.disks, places.clone(), keep_free_bytes, live)?;
+        places.retain(|place| arrival.disks.iter().any(|it| it.index == place.index));
         if live {
             let (form, offered) = (&arrival.form, &arrival.disks);
-            let guest = hypervisor.receive(&self.id, &record.spec, form, offered);
+            let hardware = record.hardware();
+            let guest = hypervisor.receive_with(&self.id, &record.spec, &hardware, form, offered);
             self.take(guest.await?).await;
-            disks::sync_created(places).await?;
+            disks::sync_created(places.clone()).await?;
+        } else {
+            disks::create(&places)?;
         }
+        let marks = self.shared.mark_incoming(record, &places, None)?;
         arrival.answer(TransferAnswer::Ready).await?;
         let mut record_rx = self.record_rx.clone();
         let sent = tokio::select! {
@@ -344,12 +369,14 @@ impl<H: Hypervisor> Keeper<H> {
                 return Err(Status::cancelled("the migration was ended"));
             }
         };
-        let sent = offer::read_record(&sent)?;
+        let mut sent = offer::read_record(&sent)?;
         if (&sent.name, &sent.uuid, &sent.spec) != (&record.name, &record.uuid, &record.spec) {
             return Err(Status::invalid_argument(
                 "the machine that was sent is not the machine that was offered",
             ));
         }
+        // After the next commit, the sending node deletes its copy.
+        sent.marks = self.shared.mark_incoming(record, &places, Some(&marks))?;
         let records = &self.shared.records;
         let permit = arrival.permit.clone();
         let received = records.received(record, sent, migration, move || permit.check());

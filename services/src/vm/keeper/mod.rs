@@ -3,12 +3,14 @@
 mod adopt;
 mod backup;
 mod backup_job;
+pub(crate) mod description;
 mod health;
 mod host_state;
 mod migrate;
+mod proof;
 mod snapshot;
 mod task;
 mod timers;
 
-pub(crate) use host_state::{Consoles, DiskJobs, HostState};
+pub(crate) use host_state::{Consoles, DiskJobs, HostState, Storage};
 pub(crate) use task::Keeper;

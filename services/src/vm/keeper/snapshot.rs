@@ -41,6 +41,7 @@ impl<H: Hypervisor> Keeper<H> {
                 "its disks are being copied for a backup: try again when the backup is complete",
             ));
         }
+        self.prove().await?;
         let record = self.record();
         let life = &record.life;
         let runs = matches!(life.state, VmState::Running | VmState::Paused)
@@ -55,6 +56,8 @@ impl<H: Hypervisor> Keeper<H> {
                 "its state is changing: wait until it is running, paused or stopped",
             ))
         };
+        let proved = self.prove().await;
+        let worked = worked.and_then(|changed| proved.map(|()| changed));
         match worked {
             Ok(changed) => {
                 let is_another = work == SnapshotWork::Restore;

@@ -13,15 +13,16 @@ use tokio::{
 
 use super::{
     backup_job::{RunningBackup, next_check},
+    description,
     health::{HealthChecks, Verdict},
     host_state::{DiskJob, HostState},
     timers::Timers,
 };
 use crate::vm::{
     api::{Cause, DesiredState, Reason, VmHealth, VmState},
-    backend::{Guest, GuestEvent, GuestState, Hypervisor, MachineId, OwnDisk, next},
+    backend::{Guest, GuestEvent, GuestState, Hypervisor, MachineId, next},
     machine::{Action, Observation, QUIT_TIME, StopPhase, StopPlan, delay},
-    records::{Record, RecordReceiver},
+    records::{Record, RecordReceiver, blocking},
 };
 
 /// Supervises one machine, from its creation until it is gone. Dropping the keeper does not affect the machine.
@@ -60,12 +61,22 @@ impl<H: Hypervisor> Keeper<H> {
     }
 
     pub(crate) async fn run(mut self) {
+        self.catch_up().await;
         while !self.adopt().await {
             sleep(RETRY).await;
         }
+        let mut noted = None;
         // Run until the machine is gone or the records are closed.
         while self.record_rx.has_changed().is_ok() {
+            let version = self.record().version;
+            if noted.replace(version) != Some(version) {
+                // A disk that hangs must not keep the machine from stopping.
+                let _ = timeout(5 * RETRY, self.note_files()).await;
+            }
             let record = Arc::clone(&self.record_rx.borrow_and_update());
+            if record.version != version {
+                continue;
+            }
             let console = self.guest.as_ref().map(Guest::console);
             let agent = || self.guest.as_ref().map(Guest::agent);
             self.health_checks.update(&record, console, agent);
@@ -128,7 +139,7 @@ impl<H: Hypervisor> Keeper<H> {
                 if record.life.was_never_here() {
                     self.remove_partial_disks(record);
                 }
-                match self.shared.hypervisor.remove(&self.id, &record.spec).await {
+                match self.remove_files(record).await {
                     Ok(()) => {
                         self.shared.records.remove(record).await;
                         return None;
@@ -190,7 +201,7 @@ impl<H: Hypervisor> Keeper<H> {
     }
 
     async fn launch(&mut self, record: &Record) {
-        let launched = match self.check_disks(record) {
+        let launched = match self.prove().await {
             Ok(()) => {
                 let (hypervisor, spec) = (&self.shared.hypervisor, &record.spec);
                 let hardware = hypervisor
@@ -204,9 +215,10 @@ impl<H: Hypervisor> Keeper<H> {
             Ok(guest) => {
                 // Record the process before the guest runs.
                 self.take(guest).await;
-                match self.guest.as_mut().map(Guest::resume) {
-                    Some(resumed) => resumed.await,
-                    None => Ok(()),
+                // The process has opened its disks by their paths, which may have changed since the first proof.
+                match (self.prove().await, &mut self.guest) {
+                    (Ok(()), Some(guest)) => guest.resume().await,
+                    (proved, _) => proved,
                 }
             }
             Err(status) => Err(status),
@@ -236,20 +248,31 @@ impl<H: Hypervisor> Keeper<H> {
         has_rebooted
     }
 
-    /// Checks that no disk was lost since the machine was started last. The hypervisor would replace it by an empty one.
-    fn check_disks(&self, record: &Record) -> Result<()> {
-        let hypervisor = &self.shared.hypervisor;
-        let found = hypervisor.own_disks(&self.id, &record.spec);
-        if found.len() >= record.disks as usize {
-            return Ok(());
+    /// Checks that the machine has its disks. The hypervisor would replace a missing overlay by an empty one.
+    pub(super) async fn prove(&self) -> Result<()> {
+        self.shared.prove(&self.record()).await
+    }
+
+    /// Removes the folder of the machine. While that folder is not mounted, its absence would pass for a success.
+    pub(super) async fn remove_files(&self, record: &Record) -> Result<()> {
+        self.shared.check_folders()?;
+        self.shared.hypervisor.remove(&self.id, &record.spec).await
+    }
+
+    /// Updates the marks of the disks, and the description beside them.
+    async fn note_files(&self) {
+        if self.shared.storage.is_some()
+            && self.prove().await.is_ok()
+            && let Some(folder) = self.shared.hypervisor.folder_of(&self.id)
+        {
+            let record = self.record();
+            if let Err(status) = blocking(move || description::write(&folder, &record))
+                .await
+                .flatten()
+            {
+                tracing::warn!(machine = %self.id.name, %status, "the description of a machine cannot be written beside its disks");
+            }
         }
-        let places = hypervisor.places(&self.id, &record.spec)?;
-        let is_lost = |place: &&OwnDisk| found.iter().all(|disk| disk.index != place.index);
-        let lost = places.iter().find(is_lost).map(|place| &place.file);
-        Err(Status::data_loss(format!(
-            "its disk {} is missing: mount the disk of the node or restore the file from a backup, or delete the machine",
-            lost.map_or_else(String::new, |file| file.display().to_string())
-        )))
     }
 
     /// Takes over a process and records it with its hardware.
@@ -262,7 +285,7 @@ impl<H: Hypervisor> Keeper<H> {
         self.guest = Some(guest);
         let record = self.record();
         let disks = self.shared.hypervisor.own_disks(&self.id, &record.spec);
-        let disks = u32::try_from(disks.len()).unwrap_or_default();
+        let disks = record.disks.max(disks.len() as u32);
         let before = record.hardware().machine_type;
         let hardware = hardware.or(&record.hardware());
         if !before.is_empty() && before != hardware.machine_type {
@@ -344,7 +367,7 @@ impl<H: Hypervisor> Keeper<H> {
             }
             GuestEvent::Gone(reason) => {
                 tracing::info!(machine = %self.id.name, ?reason, "a machine's process is gone");
-                self.forget();
+                self.forget().await;
                 self.lost = Some(reason.clone());
                 self.observe(Observation::Gone(reason)).await;
             }
@@ -419,16 +442,20 @@ impl<H: Hypervisor> Keeper<H> {
                 until_gone(guest).await;
             }
         }
-        self.forget();
+        self.forget().await;
     }
 
-    fn forget(&mut self) {
+    async fn forget(&mut self) {
         self.backup = None;
         if let Some(guest) = self.guest.take() {
             guest.console().close();
         }
         self.shared.consoles.set(&self.id.uuid.to_string(), None);
         self.stopped = None;
+        self.shared
+            .hypervisor
+            .release(&self.id, &self.record().hardware())
+            .await;
     }
 
     pub(crate) async fn observe(&self, seen: Observation) {

@@ -294,6 +294,15 @@ impl DiskWriter {
     }
 }
 
+/// Creates the empty files of disks, which keep their identities while they are written.
+pub(crate) fn create(disks: &[OwnDisk]) -> Result<()> {
+    disks.iter().try_for_each(|it| {
+        redb_recovery::create_file(&it.file)
+            .map(drop)
+            .map_err(|error| not_written(&it.file, &error))
+    })
+}
+
 /// Syncs the folders of disks, so that their files exist after a crash.
 pub(crate) async fn sync_created(disks: Vec<OwnDisk>) -> Result<()> {
     blocking(move || disks.iter().try_for_each(|disk| sync_folders(&disk.file))).await?

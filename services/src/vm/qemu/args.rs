@@ -27,6 +27,9 @@ pub(crate) const CPU: &str = "-cpu";
 pub(crate) const NETWORK: &str = "-netdev";
 /// Start of the value of [`NETWORK`] for a guest with NAT.
 pub(crate) const NAT: &str = "user,id=net0,restrict=off";
+/// Start of that value for a guest on a bridge.
+pub(crate) const TAP: &str = "tap,id=net0,script=no,downscript=no";
+
 const MIB: u64 = 1 << 20;
 const LEAST_MEMORY: u64 = 16 * MIB;
 
@@ -139,7 +142,7 @@ pub(crate) fn of(
     id: &MachineId,
     spec: &VmSpec,
     accelerator: Accelerator,
-    images: &Path,
+    (images, tap): (&Path, &str),
     hardware: &Hardware,
     bases: &Bases,
     come: Option<&[OwnDisk]>,
@@ -218,7 +221,13 @@ pub(crate) fn of(
         add(&["-device", &format!("virtio-blk-pci,drive=disk{index}")]);
     }
     let has_nat = hardware.network == Network::Nat;
-    if has_nat || !spec.ports.is_empty() {
+    if hardware.network == Network::Bridge {
+        add(&[NETWORK, &format!("{TAP},ifname={tap}")]);
+        add(&[
+            "-device",
+            &format!("virtio-net-pci,netdev=net0,mac={}", hardware.mac_address),
+        ]);
+    } else if has_nat || !spec.ports.is_empty() {
         // Without `restrict`, the guest reaches every service on the loopback interface of the node.
         let mut network = if has_nat {
             NAT
@@ -228,8 +237,9 @@ pub(crate) fn of(
         .to_owned();
         for port in &spec.ports {
             network.push_str(&format!(
-                ",hostfwd=tcp:127.0.0.1:{}-:{}",
-                port.node_port, port.guest_port
+                ",hostfwd=tcp:{}-:{}",
+                hardware.listener(port.node_port),
+                port.guest_port
             ));
         }
         add(&[NETWORK, &network]);

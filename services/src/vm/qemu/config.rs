@@ -1,6 +1,9 @@
 //! [`QemuConfig`]: settings of QEMU.
 
-use std::path::{Path, PathBuf};
+use std::{
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
 
 use blixard_rpc::Result;
 
@@ -20,6 +23,8 @@ pub struct QemuConfig {
     /// Accelerator that runs the guests.
     pub accelerator: Accelerator,
     pub(super) bases: Option<FindBase>,
+    pub(super) bridges: Vec<String>,
+    pub(super) port_addresses: Vec<Ipv4Addr>,
 }
 
 impl QemuConfig {
@@ -32,7 +37,23 @@ impl QemuConfig {
             images: data.as_ref().join("images"),
             accelerator: Accelerator::Auto,
             bases: None,
+            bridges: Vec::new(),
+            port_addresses: Vec::new(),
         }
+    }
+
+    /// Lets machines join these existing bridges. By default they may join none. The daemon needs `ip` and `CAP_NET_ADMIN`.
+    #[must_use]
+    pub fn bridges(mut self, bridges: impl IntoIterator<Item = String>) -> Self {
+        self.bridges.extend(bridges);
+        self
+    }
+
+    /// Lets forwarded ports listen on these addresses. By default they listen only on `127.0.0.1`.
+    #[must_use]
+    pub fn port_addresses(mut self, addresses: impl IntoIterator<Item = Ipv4Addr>) -> Self {
+        self.port_addresses.extend(addresses);
+        self
     }
 
     /// Allows disks that are based on shared images.

@@ -1,6 +1,7 @@
 //! [`Qemu`]: runs machines as QEMU processes.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, TryLockError},
     io,
     os::unix::process::CommandExt as _,
@@ -25,12 +26,14 @@ use super::{
     disk::{Bases, WritableDisks, copy, image, saved},
     guest::{ConnectError, Form, ProcessInfo, QemuGuest},
     machine_types::MachineTypes,
+    network,
     probe::{self, KvmDevice},
     snapshot::{self, Disks},
     system::{
         LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id, failed_in, memory_bytes,
         private_command, process, remove_file, socket,
     },
+    traces::{OWNER, Survivors},
 };
 use crate::{
     disk_space::free_bytes,
@@ -56,6 +59,7 @@ pub struct Qemu {
     /// Whether a test guest has run since the last failure.
     ran: AtomicBool,
     limits: Limits,
+    survivors: Survivors,
 }
 
 impl Qemu {
@@ -82,6 +86,7 @@ impl Qemu {
         }
         probe::end_left_over(&config.run);
         Ok(Self {
+            survivors: Survivors::find(&config.run),
             config,
             accelerator: Mutex::new(None),
             machine_types: MachineTypes::default(),
@@ -162,6 +167,14 @@ impl Qemu {
             .map_err(failed_in(&folder, "cannot create the folder"))?;
         let lock = self.lock(&folder, LOCK_PATIENCE).await;
         let lock = lock.map_err(failed_in(&folder, "cannot lock the folder"))?;
+        // The lock of such a process is in a folder that was replaced.
+        if let Some(VmProcess { pid, .. }) = self.survivors.of(id.uuid).filter(|_| lock.is_some()) {
+            return Err(Status::failed_precondition(format!(
+                "{} still runs as process {pid}, from a folder that is not at {} any more: bring that folder back and restart the node, or end the process",
+                id.name,
+                folder.display()
+            )));
+        }
         lock.ok_or_else(|| {
             Status::failed_precondition(format!(
                 "another process of {} still holds the lock in {}",
@@ -183,6 +196,8 @@ impl Qemu {
             self.own(id).settle(spec)?;
         }
         self.check_not_written(spec)?;
+        self.check_network(hardware).await?;
+        let tap = network::tap_name(&self.folder(id.uuid));
         let accelerator = self.accelerator().await?;
         let bases = Bases::of(spec, self.config.bases.as_ref()).await?;
         let images = &self.config.images;
@@ -191,7 +206,7 @@ impl Qemu {
             id,
             spec,
             accelerator,
-            images,
+            (images, &tap),
             hardware,
             &bases,
             places.as_deref(),
@@ -220,8 +235,12 @@ impl Qemu {
             append_to_file(&log)
         })()
         .map_err(failed_in(&folder, "cannot prepare the folder"))?;
+        if hardware.network == Network::Bridge {
+            network::attach(&tap, hardware).await?;
+        }
         let spawned = private_command(&self.config.binary)
             .args(arguments)
+            .env(OWNER, &self.config.run)
             // The paths of the sockets are relative to this folder, because the operating system limits their length.
             .current_dir(&folder)
             .stdin(Stdio::from(lock))
@@ -423,6 +442,44 @@ impl Hypervisor for Qemu {
         self.start(id, spec, hardware, false).await
     }
 
+    async fn check_network(&self, hardware: &Hardware) -> Result<()> {
+        network::check(&self.config, hardware).await
+    }
+
+    async fn release(&self, id: &MachineId, hardware: &Hardware) {
+        if !hardware.mac_address.is_empty() {
+            network::detach(&network::tap_name(&self.folder(id.uuid))).await;
+        }
+    }
+
+    fn folder_of(&self, id: &MachineId) -> Option<PathBuf> {
+        Some(self.folder(id.uuid))
+    }
+
+    fn traces(&self) -> Vec<(MachineId, Option<VmProcess>)> {
+        let mut all = Vec::from_iter(
+            self.survivors
+                .running()
+                .cloned()
+                .map(|(id, it)| (id, Some(it))),
+        );
+        let running = BTreeSet::from_iter(all.iter().map(|it| it.0.uuid));
+        let folders = fs::read_dir(&self.config.run)
+            .into_iter()
+            .flatten()
+            .filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
+        all.extend(folders.filter(|it| !running.contains(it)).map(|uuid| {
+            (
+                MachineId {
+                    name: String::new(),
+                    uuid,
+                },
+                None,
+            )
+        }));
+        all
+    }
+
     fn has_rebooted_since(&self, process: &VmProcess) -> bool {
         process.boot_id != boot_id()
     }
@@ -434,7 +491,19 @@ impl Hypervisor for Qemu {
         form: &str,
         disks: &[TransferDisk],
     ) -> Result<QemuGuest> {
-        let hardware = Form::read(form, self.accelerator().await?)?;
+        self.receive_with(id, spec, &Hardware::default(), form, disks)
+            .await
+    }
+
+    async fn receive_with(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        hardware: &Hardware,
+        form: &str,
+        disks: &[TransferDisk],
+    ) -> Result<QemuGuest> {
+        let hardware = Form::read(form, self.accelerator().await?)?.or(hardware);
         self.own(id).begin(spec, disks)?;
         let mut guest = self.start(id, spec, &hardware, true).await?;
         let disks: Vec<u32> = disks.iter().map(|disk| disk.index).collect();

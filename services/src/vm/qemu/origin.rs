@@ -29,7 +29,11 @@ pub(crate) struct Origin {
 impl Origin {
     pub(crate) async fn of(guest: &mut QemuGuest, spec: &VmSpec) -> Result<Self> {
         let form = guest.read_form().await?;
-        let has_card = form.hardware.network == Network::Nat || !spec.ports.is_empty();
+        let card = match form.hardware.network {
+            Network::Bridge => "a bridged",
+            Network::Isolated if spec.ports.is_empty() => "no",
+            _ => "a",
+        };
         let hardware = vec![
             format!("the machine type {}", form.hardware.machine_type),
             match form.kvm {
@@ -39,7 +43,7 @@ impl Origin {
             format!("{} processor(s)", spec.cpus),
             format!("{} MiB of memory", spec.memory_bytes >> 20),
             format!("{} disk(s)", spec.disks.len()),
-            format!("{} network card", if has_card { "a" } else { "no" }),
+            format!("{card} network card"),
         ];
         let it = guest.process();
         let process = format!("{} {} {}", it.pid, it.start_ticks, it.boot_id);

@@ -28,7 +28,7 @@ use super::{
     disk::{base, image},
     guest::QemuGuest,
     origin::Origin,
-    system::{LOADING, LOG, Limit, create_file, not_spawned, remove_file, tail},
+    system::{LOADING, LOG, Limit, create_file, not_spawned, remove_file, tail, unprivileged},
 };
 use crate::{
     disk_space::{self, not_written},
@@ -441,7 +441,7 @@ impl<'a> Disks<'a> {
             Status::invalid_argument(format!("the path of the image {name:?} is not valid UTF-8"))
         })?;
         let path = path.replace(',', ",,");
-        let mut command = Command::new(self.tool);
+        let mut command = Command::from(unprivileged(self.tool));
         command
             .args(words)
             .arg("--image-opts")

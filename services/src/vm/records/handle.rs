@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
     draft::{Answer, Draft},
+    marks::Marks,
     record::{ReceivedMachine, Record},
     request::ChangeRequest,
     store::{Loaded, Store},
@@ -278,6 +279,24 @@ impl Records {
                 Ok((record.view(), changed))
             }
             _ => Err(missing(&name)),
+        }));
+        made.await.map(drop)
+    }
+
+    /// Stores new marks, unless the record has changed since it was read. Clients see no marks, so the machine keeps its version.
+    pub(crate) async fn mark(&self, of: &Record, marks: Marks) -> Result<()> {
+        let mut record = of.clone();
+        let made = self.edit(Box::new(move |draft| {
+            let answer = (record.view(), false);
+            if draft.get(&record.name).as_ref() == Some(&record) {
+                record.disks = record.disks.max(marks.disks.len() as u32);
+                (record.marks, record.edition) = (marks, record.edition.max(1));
+                draft
+                    .changes
+                    .records
+                    .insert(record.name.clone(), Some(record));
+            }
+            Ok(answer)
         }));
         made.await.map(drop)
     }

@@ -9,6 +9,7 @@
 mod copy;
 mod draft;
 mod handle;
+mod marks;
 mod record;
 mod request;
 mod store;
@@ -18,6 +19,7 @@ mod writer;
 pub(crate) use draft::Answer;
 pub use handle::{MAX_ARRIVED, MAX_MACHINES};
 pub(crate) use handle::{Records, missing};
+pub(crate) use marks::{Fault, Mark, Marks, Sighting, disk_name};
 pub(crate) use record::Record;
 pub(crate) use request::ChangeRequest;
 pub use request::MAX_REQUEST_ID_BYTES;

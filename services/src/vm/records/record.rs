@@ -1,14 +1,15 @@
 //! [`Record`]: the persistent state of a machine.
 
-use std::time::SystemTime;
+use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
 use blixard_rpc::{Result, Status, message};
 use uuid::Uuid;
 
+use super::marks::Marks;
 use crate::vm::{
     api::{
-        Cause, DesiredState, Hardware, HealthCheckStatus, Migration, MigrationMode, MigrationPhase,
-        Network, Reason, RecoveryPolicy, Vm, VmHealth, VmProcess, VmSpec, VmState,
+        Cause, DesiredState, Hardware, HealthCheckStatus, LOOPBACK, Migration, MigrationMode,
+        MigrationPhase, Network, Reason, RecoveryPolicy, Vm, VmHealth, VmProcess, VmSpec, VmState,
     },
     backend::MachineId,
     machine::{Life, Observation},
@@ -38,6 +39,13 @@ pub(crate) struct Record {
     /// Processor model without KVM.
     cpu_model: String,
     network: Network,
+    /// Nodes up to 0.1.1 drop this field and the following ones.
+    bridge: String,
+    mac_address: String,
+    port_addresses: BTreeMap<u32, String>,
+    pub(crate) marks: Marks,
+    /// Number of the current specification and hardware. It is 0 if an earlier release has written the record.
+    pub(crate) edition: u64,
 }
 
 impl Record {
@@ -59,6 +67,11 @@ impl Record {
             machine_type: String::new(),
             cpu_model: String::new(),
             network: Network::Unspecified,
+            bridge: String::new(),
+            mac_address: String::new(),
+            port_addresses: BTreeMap::new(),
+            edition: 1,
+            marks: Marks::default(),
         }
     }
 
@@ -70,13 +83,66 @@ impl Record {
                 Network::Unspecified => Network::Isolated,
                 network => network,
             },
+            bridge: self.bridge.clone(),
+            mac_address: self.mac_address.clone(),
+            port_addresses: self.port_addresses.clone(),
         }
     }
 
+    /// Sets the hardware, without the parts that the network and the ports do not use.
     pub(crate) fn set_hardware(&mut self, hardware: Hardware) {
         self.machine_type = hardware.machine_type;
         self.cpu_model = hardware.cpu_model;
         self.network = hardware.network;
+        (self.bridge, self.mac_address) = (hardware.bridge, hardware.mac_address);
+        if self.network != Network::Bridge {
+            self.bridge.clear();
+            self.mac_address.clear();
+        } else if self.mac_address.is_empty() {
+            self.mac_address = mac_address();
+        }
+        self.port_addresses = hardware.port_addresses;
+        let is_forwarded = |port| {
+            self.spec
+                .ports
+                .iter()
+                .any(|it| u32::from(it.node_port) == port)
+        };
+        self.port_addresses
+            .retain(|port, address| address != LOOPBACK && is_forwarded(*port));
+    }
+
+    /// Gives a machine on a bridge another MAC address, which its guest gets at the next start.
+    pub(crate) fn renew_mac_address(&mut self) {
+        self.mac_address.clear();
+        self.set_hardware(self.hardware());
+    }
+
+    /// Takes over the later changes from the description beside the disks, if this record is an older copy. Returns whether it is.
+    pub(crate) fn catch_up(&mut self, described: &Self) -> bool {
+        let (was_edited, has_run) = (
+            (1..described.edition).contains(&self.edition),
+            self.life.state == VmState::Created && described.life.state != VmState::Created,
+        );
+        if was_edited {
+            (self.spec, self.disks, self.edition) =
+                (described.spec.clone(), described.disks, described.edition);
+            self.set_hardware(described.hardware());
+        }
+        if has_run {
+            self.life.state = VmState::Stopped;
+        }
+        was_edited || has_run
+    }
+
+    /// Returns the addresses of the forwarded ports.
+    pub(crate) fn listeners(&self) -> Vec<SocketAddr> {
+        let hardware = self.hardware();
+        self.spec
+            .ports
+            .iter()
+            .map(|it| hardware.listener(it.node_port))
+            .collect()
     }
 
     /// Creates the record of a machine that is being received from another node.
@@ -86,6 +152,7 @@ impl Record {
         Self {
             life,
             process: None,
+            marks: Marks::default(),
             ..sent
         }
     }
@@ -127,6 +194,7 @@ impl Record {
                 .to_owned(),
         };
         let mut record = self.clone();
+        (record.marks, record.edition) = (Marks::default(), self.edition.max(1));
         record.life = Life {
             state,
             reason: Some(reason),
@@ -212,6 +280,14 @@ impl Record {
     }
 }
 
+/// Returns a locally administered unicast address with 46 random bits.
+fn mac_address() -> String {
+    let [a, b, c, d, e, f, ..] = Uuid::new_v4().into_bytes();
+    [a & 0xfc | 2, b, c, d, e, f]
+        .map(|it| format!("{it:02x}"))
+        .join(":")
+}
+
 /// Remembers that a machine was received, until the sending node has removed it.
 #[message]
 #[derive(Clone, Debug, PartialEq)]
@@ -250,6 +326,24 @@ mod tests {
     }
 
     /// Later releases must read the records of this one, and earlier releases the records of later ones.
+    #[test]
+    fn only_an_older_record_takes_the_settings_beside_its_disks() {
+        let first = Record::new("a".to_owned(), VmSpec::default(), SystemTime::UNIX_EPOCH);
+        let mut described = first.clone();
+        (described.edition, described.spec.cpus) = (2, 4);
+        // A node of an earlier release may have edited a record with the edition 0.
+        for (edition, cpus) in [(0, 0), (1, 4), (2, 0), (3, 0)] {
+            let mut record = Record {
+                edition,
+                ..first.clone()
+            };
+            assert_eq!(
+                (record.catch_up(&described), record.spec.cpus),
+                (cpus > 0, cpus)
+            );
+        }
+    }
+
     #[test]
     fn the_fields_of_stored_records_keep_their_numbers_and_types() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/stored/vm");

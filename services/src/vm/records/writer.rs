@@ -243,6 +243,7 @@ impl Writer {
                 None => self.arrived.remove(&id),
             };
         }
+        let names = Vec::from_iter(changes.records.keys().cloned());
         for (name, record) in changes.records {
             match record {
                 Some(record) => self.records.insert(name, record),
@@ -268,6 +269,16 @@ impl Writer {
                     }
                 }
                 published.changes.push_back(update);
+            }
+            // New marks come without an update.
+            for record in names.iter().filter_map(|it| self.records.get(it)) {
+                if let Some(sender) = published
+                    .records
+                    .get(&record.name)
+                    .filter(|it| it.borrow().marks != record.marks)
+                {
+                    sender.send_replace(Arc::new(record.clone()));
+                }
             }
             while published.changes.len() > MAX_CHANGES_KEPT {
                 if let Some(oldest) = published.changes.pop_front() {

@@ -4,6 +4,7 @@
 //! no data was lost. A seed fixes the steps, unless the timing of the nodes changes a result.
 
 mod offline;
+mod storage;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +15,7 @@ use std::{
 use blixard_harness::seed::Seed;
 use serde_json::Value;
 
-use super::site::{CREATE, Site, cut, file_of, hide, reconnect};
+use super::site::{CREATE, Site, cut, file_of, hide, path_of, reconnect};
 
 #[tokio::test]
 async fn random_repairs_lose_nothing() {
@@ -37,6 +38,8 @@ async fn random_repairs_lose_nothing() {
     for step in 0..STEPS {
         if step == disaster {
             run.disaster().await;
+        } else if run.seed.below(6) == 0 {
+            run.tamper().await;
         } else {
             run.step().await;
         }
@@ -62,6 +65,8 @@ struct Model {
     /// Patterns on the disks, by the UUIDs of their machines.
     data: BTreeMap<String, u8>,
     last_pattern: u8,
+    /// UUIDs of the machines whose hardware was checked.
+    complete: BTreeSet<String>,
     /// Patterns in the latest backup, by the names of their machines.
     saved: BTreeMap<String, u8>,
     listed: Vec<Value>,
@@ -81,6 +86,8 @@ struct Faults {
     latest: Option<u64>,
     cut: BTreeSet<u64>,
     full: BTreeSet<u64>,
+    /// The host on which the paths lead to other files at the moment.
+    tampered: Option<u64>,
     /// Hosts without their disks, with the folder that each had noted before.
     unmounted: BTreeMap<u64, String>,
 }
@@ -94,7 +101,7 @@ impl Sequence {
         let vm = self.site.machine("a", 3, 200).await;
         self.model.add(&vm, Some(200));
         for machine in ["b -n 1", "c -n 2"] {
-            self.command(format!("{CREATE} {machine} --disk disk.raw"))
+            self.command(format!("{CREATE} {machine} --network nat --disk disk.raw"))
                 .await;
         }
         self.check().await;
@@ -116,8 +123,8 @@ impl Sequence {
         };
         let choice = self.seed.within(choices);
         let command = match choice {
-            0 => format!("{CREATE} {new} --image base --start"),
-            1 => format!("{CREATE} {new} --disk disk.raw -n {sick}"),
+            0 => format!("{CREATE} {new} --network nat --image base --start"),
+            1 => format!("{CREATE} {new} --network nat --disk disk.raw -n {sick}"),
             2 | 3 => format!("vm start {name}"),
             4 => format!("vm stop {name} --force"),
             5 | 6 => format!("vm move {name} {node}"),
@@ -152,7 +159,19 @@ impl Sequence {
             33 if self.faults.count < 2 => return self.fault(node).await,
             _ => return self.heal().await,
         };
+        if self.seed.below(3) == 0 {
+            self.interrupt(&command).await;
+        }
         self.command(command).await;
+    }
+
+    /// Kills a command at one of its steps.
+    async fn interrupt(&mut self, command: &str) {
+        let steps = self.seed.within(1..5);
+        println!("fault: kill {command} at step {steps}");
+        self.site.interrupt(command, steps).await;
+        self.follow(command.to_owned(), None);
+        self.check().await;
     }
 
     /// Returns the command for a lost machine, or else for `name`.
@@ -188,6 +207,11 @@ impl Sequence {
 
     async fn command(&mut self, command: String) {
         let out = self.attempt(&format!("{command} --json")).await;
+        self.follow(command, out);
+    }
+
+    /// Notes the effect of a command.
+    fn follow(&mut self, command: String, out: Option<String>) {
         let words = Vec::from_iter(command.split(' '));
         let vm = out.and_then(|it| it.lines().last()?.parse::<Value>().ok());
         // A command that fails may still have its effect.
@@ -359,7 +383,7 @@ impl Sequence {
         let mut files = BTreeSet::new();
         for vm in &model.listed {
             let (uuid, node) = (text(vm, "uuid"), vm["node"].as_u64().unwrap());
-            let rests = ["STOPPED", "CREATED"]
+            let rests = ["STOPPED", "CREATED", "FAILED"]
                 .iter()
                 .any(|it| text(vm, "state").ends_with(it));
             if !rests && !text(vm, "state").ends_with("RUNNING") {
@@ -369,16 +393,34 @@ impl Sequence {
                 file_of(vm).is_none_or(|it| files.insert((node, it))),
                 "a disk is shared: {out}"
             );
-            if !model.machines.contains_key(uuid) {
+            if model.complete.insert(uuid.to_owned()) {
+                let (code, shown, _) = site
+                    .run(&format!("blixard vm show {} -n {node}", text(vm, "name")))
+                    .await;
+                assert!(
+                    code != 0 || shown.contains(" nat\n"),
+                    "a machine is half made: {shown}"
+                );
+            }
+            if !model.machines.contains_key(uuid) || self.faults.tampered == Some(node) {
                 continue;
             }
             if let Some(pattern) = model.data.get(uuid) {
+                // A killed command may have left a move that has ended since the list.
+                let is_there = format!(
+                    "! blixard vm ls -n {node} --json >again || <again grep -F '\"version\":{}'",
+                    vm["version"]
+                );
                 assert!(
-                    site.disk(vm, "read", *pattern).await,
+                    site.disk(vm, "read", *pattern).await || site.run(&is_there).await.0 != 0,
                     "the data is lost: {vm}"
                 );
             }
-            model.last_pattern += 1;
+            model.last_pattern = model.last_pattern % 199 + 1;
+            let copy = format!("old-{uuid}");
+            if !site.path(&copy).exists() {
+                site.run(&format!("cp -a {} {copy}", path_of(vm))).await;
+            }
             if rests
                 && !self.faults.full.contains(&node)
                 && site.disk(vm, "write", model.last_pattern).await
@@ -425,7 +467,10 @@ impl Sequence {
 impl Model {
     fn add(&mut self, vm: &Value, pattern: Option<u8>) {
         let uuid = text(vm, "uuid").to_owned();
-        self.data.extend(pattern.map(|it| (uuid.clone(), it)));
+        // A repeated command leaves the disk as it is.
+        if let Some(pattern) = pattern {
+            self.data.entry(uuid.clone()).or_insert(pattern);
+        }
         self.machines.insert(uuid, text(vm, "name").to_owned());
     }
 

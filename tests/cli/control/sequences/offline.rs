@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    super::site::{FIRST_KEY, cut, file_of, hide, set_address},
+    super::site::{FIRST_KEY, cut, file_of, hide, path_of, set_address},
     Sequence, is_lost, text,
 };
 
@@ -15,8 +15,10 @@ impl Sequence {
         self.follow_advice().await;
         self.check().await;
         let id = self.seed.within(1..4);
-        match self.seed.below(4) {
-            0 => self.recover(id).await,
+        match self.seed.below(7) {
+            4 => self.lose_records(id).await,
+            5 => self.lose_host().await,
+            0 | 6 => self.recover(id).await,
             1 => self.restore(id).await,
             2 => self.change_addresses().await,
             _ => self.replace_administrator(id).await,
@@ -49,7 +51,51 @@ impl Sequence {
         cut(id);
         self.offline(id, command).await.unwrap();
         self.site.up(id).await;
+        self.site.ok("cp -r c/admin unaware").await;
         self.site.until("blixard member ls | grep leader").await;
+        if self.seed.below(3) > 0 {
+            self.return_after_recovery(id).await;
+        }
+    }
+
+    /// Brings back the other hosts with their old data. A client that still lists them must not write to them.
+    async fn return_after_recovery(&mut self, survivor: u64) {
+        self.heal().await;
+        for number in 0..6 {
+            let node = number % 3 + 1;
+            if self
+                .attempt(&format!("kv put new/{number} x -C unaware -n {node}"))
+                .await
+                .is_some()
+                && number > 0
+            {
+                assert!(
+                    self.attempt(&format!("kv get new/{number} -n {survivor}"))
+                        .await
+                        .is_some(),
+                    "a write went to the old cluster"
+                );
+            }
+            self.attempt("node status -C unaware")
+                .await
+                .inspect(|it| assert!(it.matches(" leader ").count() < 2, "two nodes lead: {it}"));
+        }
+    }
+
+    /// Gives up the host of a machine. The first attempt to recreate the machine is killed.
+    async fn lose_host(&mut self) {
+        let Some(id) = self.model.listed.first().and_then(|it| it["node"].as_u64()) else {
+            return;
+        };
+        println!("fault: power {id}");
+        self.site.power_off(id).await;
+        (self.faults.count, self.faults.latest) = (1, Some(id));
+        self.site.until(&format!("blixard member lost {id}")).await;
+        self.check().await;
+        let option = ["--start", "--backup backup.tar"][self.seed.below(2) as usize];
+        let command = self.recreate("a", id % 3 + 1, option).await;
+        self.interrupt(&command).await;
+        self.command(command).await;
     }
 
     /// Takes back a node with its machines after a recovery, as `node recover` advises.
@@ -91,7 +137,9 @@ impl Sequence {
                 .listed
                 .iter()
                 .any(|it| it["name"] == name && it["node"] != id);
-            if is_elsewhere && !own.contains(uuid) {
+            // The file of a machine that has moved and was deleted since is gone.
+            let is_gone = file_of(vm).is_some() && !self.site.path(&path_of(vm)).exists();
+            if (is_elsewhere || is_gone) && !own.contains(uuid) {
                 self.site
                     .ok(&format!("blixard vm delete {name} -n {id}"))
                     .await;

@@ -189,15 +189,15 @@ impl QemuGuest {
         let kvm = self.command("query-kvm").await?;
         let argument = |option| process::argument(self.process.identity().pid, option);
         let model = argument(args::CPU).and_then(|option| cpu::model(&option));
-        let has_nat = argument(args::NETWORK).is_some_and(|it| it.starts_with(args::NAT));
+        let network = match argument(args::NETWORK) {
+            Some(it) if it.starts_with(args::NAT) => Network::Nat,
+            Some(it) if it.starts_with(args::TAP) => Network::Bridge,
+            _ => Network::Isolated,
+        };
         let hardware = Hardware::default()
             .with_machine_type(machine.trim_end_matches("-machine"))
             .with_cpu_model(model.unwrap_or_default())
-            .with_network(if has_nat {
-                Network::Nat
-            } else {
-                Network::Isolated
-            });
+            .with_network(network);
         Ok(Form {
             hardware,
             kvm: kvm["enabled"].as_bool().unwrap_or(false),

@@ -10,6 +10,7 @@ use std::{
 
 use blixard_rpc::Status;
 
+use super::privileges::unprivileged;
 use crate::redb_recovery;
 
 /// Creates an error for an operation in the folder of a machine.
@@ -43,7 +44,7 @@ pub(crate) fn append_to_file(path: &Path) -> io::Result<File> {
 /// A shell sets the umask and then becomes the program, with the same process number. The umask of this process belongs to all its threads,
 /// and only unsafe code could set the umask between `fork` and `exec`.
 pub(crate) fn private_command(program: &Path) -> Command {
-    let mut command = Command::new(SHELL);
+    let mut command = unprivileged(SHELL);
     command.args(["-c", "umask 177 && exec \"$0\" \"$@\""]);
     command.arg(program);
     command

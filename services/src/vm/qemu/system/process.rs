@@ -30,16 +30,12 @@ impl Process {
         let number = i32::try_from(pid).ok().and_then(Pid::from_raw);
         let number = number.ok_or(io::ErrorKind::InvalidInput)?;
         // If the start time is the same before and after opening the pidfd, the pidfd refers to that process.
-        let start = start_ticks(pid)?;
+        let identity = identity(pid)?;
         let pidfd = rustix::process::pidfd_open(number, PidfdFlags::empty())?;
-        if start_ticks(pid)? != start {
+        if start_ticks(pid)? != identity.start_ticks {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let identity = VmProcess {
-            pid,
-            start_ticks: start,
-            boot_id: boot_id(),
-        };
+
         #[allow(
             deprecated,
             reason = "it is unsound for types that change or close their descriptor; an OwnedFd keeps it, and the other way is unsafe"
@@ -116,22 +112,36 @@ pub(crate) fn kill_group(pid: u32) {
     }
 }
 
+/// Returns the identity of the process that has this number now.
+pub(crate) fn identity(pid: u32) -> io::Result<VmProcess> {
+    Ok(VmProcess {
+        pid,
+        start_ticks: start_ticks(pid)?,
+        boot_id: boot_id(),
+    })
+}
+
+/// Returns the numbers of all processes.
+pub(crate) fn all() -> impl Iterator<Item = u32> {
+    fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+}
+
 /// Returns all processes that have these two consecutive arguments.
 pub(crate) fn with_arguments(first: &str, second: &str) -> Vec<u32> {
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter(|pid| {
-        let Ok(arguments) = fs::read(format!("/proc/{pid}/cmdline")) else {
-            return false;
-        };
-        let arguments: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
-        arguments
-            .windows(2)
-            .any(|pair| pair == [first.as_bytes(), second.as_bytes()])
-    })
-    .collect()
+    all()
+        .filter(|pid| {
+            let Ok(arguments) = fs::read(format!("/proc/{pid}/cmdline")) else {
+                return false;
+            };
+            let arguments: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
+            arguments
+                .windows(2)
+                .any(|pair| pair == [first.as_bytes(), second.as_bytes()])
+        })
+        .collect()
 }
 
 /// Returns the argument that follows an option in the command line of a process.

@@ -1,0 +1,90 @@
+//! [`Generation`]: tells a cluster from the one that `node recover` or `node restore` has replaced.
+//!
+//! A recovery skips more than a million terms of Raft, and an election takes one. A node whose term is far behind a known one thus
+//! belongs to an earlier generation. Nodes of all releases report their terms, so clients recognise all of them.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use blixard_rpc::{Result, Status, small_file};
+
+use crate::durable;
+
+/// The newest generation that a node or a client knows. A term of it is stored in their folder.
+#[derive(Debug)]
+pub(crate) struct Generation {
+    file: PathBuf,
+    term: AtomicU64,
+}
+
+impl Generation {
+    pub(crate) fn open(folder: &Path) -> Self {
+        let file = folder.join("generation");
+        let term = small_file::read_to_string(&file)
+            .ok()
+            .and_then(|it| it.trim_start_matches('\u{feff}').trim().parse().ok());
+        Self {
+            file,
+            term: AtomicU64::new(term.unwrap_or_default()),
+        }
+    }
+
+    /// Returns a term of the generation, unless no recovery is known.
+    pub(crate) fn term(&self) -> Option<u64> {
+        Some(self.term.load(Relaxed)).filter(|it| *it > 0)
+    }
+
+    /// Notes the term of a node, if that node belongs to a later generation.
+    pub(crate) fn learn(&self, term: u64) {
+        if self
+            .term
+            .fetch_update(Relaxed, Relaxed, |known| {
+                is_earlier(known.max(1), term).then_some(term)
+            })
+            .is_ok()
+        {
+            // With a folder that cannot be written, only this process knows the generation.
+            let _ = durable::replace(&self.file, &format!("{term}\n"))
+                .and_then(|()| durable::own_like(&self.file, &self.file.with_file_name(".")));
+        }
+    }
+
+    /// Forgets all generations, for a cluster that begins anew with the same keys.
+    pub(crate) fn forget(&self) {
+        self.term.store(0, Relaxed);
+        let _ = fs::remove_file(&self.file);
+    }
+
+    /// Refuses a node with this term if it belongs to an earlier generation.
+    pub(crate) fn check(&self, id: u64, term: u64) -> Result<()> {
+        if !is_earlier(term, self.term.load(Relaxed)) {
+            return Ok(());
+        }
+        Err(Status::unavailable(format!(
+            "node {id} belongs to the cluster from before a recovery, as {} notes: stop it, move `raft` and `revoked` out of its data folder, start it, and run `blixard member add {id}`",
+            self.file.display()
+        )).with_not_accepted())
+    }
+}
+
+/// Returns whether a recovery lies between two terms. A node with the term 0 has no data, and belongs to no generation.
+pub(crate) const fn is_earlier(term: u64, other: u64) -> bool {
+    term > 0 && other.saturating_sub(term) >= 1 << 19
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recovery_separates_terms() {
+        let recovered = 7 + (1 << 20);
+        // The lost members have held elections of their own since.
+        assert!(is_earlier(7, recovered) && is_earlier(100_000, recovered));
+        assert!(!is_earlier(7, 100_000) && !is_earlier(recovered, 7) && !is_earlier(0, recovered));
+        assert!(!is_earlier(recovered, recovered + 5) && is_earlier(recovered + 5, 2 * recovered));
+    }
+}
