@@ -47,6 +47,7 @@ async fn random_repairs_lose_nothing() {
     }
     run.heal().await;
     run.follow_advice().await;
+    run.retire().await;
     run.check().await;
 }
 

@@ -67,6 +67,20 @@ impl Sequence {
         self.faults.tampered = None;
     }
 
+    /// Tries to retire a host that has the only copy of an image.
+    pub(super) async fn retire(&self) {
+        self.site.write("c/node-3/images/golden.raw", [1; 4096]);
+        self.site
+            .until("blixard image share golden golden.raw -n 3")
+            .await;
+        self.attempt("member drain 3").await;
+        assert_eq!(
+            self.attempt("member rm 3").await,
+            None,
+            "an image was given up"
+        );
+    }
+
     /// Gives a node records that lack a running machine, and then tries the commands that could double it.
     pub(super) async fn lose_records(&mut self, id: u64) {
         println!("fault: older records on {id}");
