@@ -263,6 +263,8 @@ impl Node {
         if images.is_some() {
             folders.hold(&["cache/images.redb", "cache/contents"]);
         }
+        // A new image folder gets its label before the node is ready. The probe reports a wrong one.
+        let _ = folders.check();
         let distances = Distances::default();
         let mut watched = probes::start(
             &config,

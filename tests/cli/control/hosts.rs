@@ -74,8 +74,13 @@ async fn machines_outlive_their_hosts() {
     );
 
     cluster.says(lost, 0, "web is lost").await;
-    cluster.says(from_backup, 0, "since the backup").await;
-    cluster.says(from_image, 0, "base image again").await;
+    // Node 1 would fetch the base image, but the rest of the test retires node 2.
+    cluster
+        .says(&format!("{from_backup} -n 2"), 0, "since the backup")
+        .await;
+    cluster
+        .says(&format!("{from_image} -n 2"), 0, "base image again")
+        .await;
     cluster.says(delete, 0, "old").await;
     cluster
         .ok(&format!("grep -q qemu /proc/{old}/cmdline"))
