@@ -12,6 +12,7 @@ use crate::network::programs::{Relay, TRUST, in_lab, serve, survive, until};
 
 const PROGRAMS: &[&str] = &["blixard", "iroh-relay"];
 const SECOND: Duration = Duration::from_secs(1);
+const THROTTLED: &str = "meta l4proto udp limit rate over 4 kbytes/second burst 8 kbytes";
 
 /// Runs all cases at the same time, each with a client behind NAT and a public server.
 fn each<T: Debug + Send>(
@@ -112,7 +113,6 @@ fn a_killed_server_on_the_local_network_ends_its_calls() {
 
 #[test]
 fn transfers_leave_a_throttled_or_narrow_path_for_the_relay() {
-    const THROTTLED: &str = "meta l4proto udp limit rate over 4 kbytes/second burst 8 kbytes";
     const NARROW: &str = "meta l4proto udp meta length > 1124";
     in_lab(PROGRAMS, || {
         let relay = Relay::plain(Site::public());
@@ -132,6 +132,33 @@ fn transfers_leave_a_throttled_or_narrow_path_for_the_relay() {
                 println!("{direction} {kib} KiB, {dropped}: {:?}", began.elapsed());
             },
         );
+    });
+}
+
+#[test]
+#[ignore = "waits for a path to expire; `just network` runs it"]
+fn a_throttled_transfer_regains_a_lost_path_through_the_relay() {
+    in_lab(PROGRAMS, || {
+        let mut relay = Relay::plain(Site::public());
+        let cases = ["put", "get"].map(|direction| {
+            let client = Site::new(Nat::Cone, Link::of_millis(20));
+            let (serving, ticket) = serve(&Site::public(), &relay.url);
+            let calls = transfer(
+                &client,
+                &format!("PAUSE=70 timeout 170 roamer {direction} {ticket} 1024"),
+            );
+            (client, serving, calls)
+        });
+        sleep(5 * SECOND);
+        relay.kill();
+        sleep(40 * SECOND);
+        relay.start();
+        cases
+            .iter()
+            .for_each(|(client, ..)| client.block(THROTTLED));
+        for (.., calls) in &cases {
+            assert_eq!([calls.line(), calls.line()], ["Ok(())"; 2]);
+        }
     });
 }
 

@@ -15,7 +15,10 @@ use noq_proto::congestion::{Bbr3Config, CubicConfig};
 #[cfg(feature = "relay-fallback")]
 pub(super) use self::selector::Selector;
 use self::{bbr::BbrFactory, persist::PersistFactory};
-pub(super) use self::{meter::prefers_relay, persist::make_room};
+pub(super) use self::{
+    meter::prefers_relay,
+    persist::{make_room, shun},
+};
 use crate::status::{Result, Status};
 
 /// Algorithm that determines how fast a peer sends. Parses from its name in lower case.

@@ -8,7 +8,10 @@
 
 use std::{
     any::Any,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -24,8 +27,15 @@ pub(crate) fn make_room(mut controller: Box<dyn Controller>, time: Duration) {
     controller.on_ack_frequency_update(MAKE_ROOM, time);
 }
 
+/// Sets whether the path of this copy of a controller reports the lowest rate, so that the relay is selected.
+pub(crate) fn shun(mut controller: Box<dyn Controller>, is_shunned: bool) {
+    controller.on_ack_frequency_update(SHUN, Duration::from_secs(is_shunned.into()));
+}
+
 /// A threshold that QUIC cannot encode. It stands in for a downcast, which gives programs the inner controller.
 const MAKE_ROOM: u64 = u64::MAX;
+
+const SHUN: u64 = MAKE_ROOM - 1;
 
 /// Wraps each controller of a factory.
 pub(super) struct PersistFactory(pub(super) Arc<dyn ControllerFactory + Send + Sync>);
@@ -38,6 +48,7 @@ impl ControllerFactory for PersistFactory {
             sent_at: now,
             meter: Meter::default(),
             slow_until: Arc::default(),
+            is_shunned: Arc::default(),
         })
     }
 }
@@ -50,6 +61,7 @@ struct Persist {
     meter: Meter,
     /// Shared with the copies, because noq does not lend the controller itself.
     slow_until: Arc<Mutex<Option<Instant>>>,
+    is_shunned: Arc<AtomicBool>,
 }
 
 impl Persist {
@@ -142,6 +154,8 @@ impl Controller for Persist {
     fn on_ack_frequency_update(&mut self, threshold: u64, max_delay: Duration) {
         if threshold == MAKE_ROOM {
             *lock(&self.slow_until) = Some(Instant::now() + max_delay);
+        } else if threshold == SHUN {
+            self.is_shunned.store(!max_delay.is_zero(), Relaxed);
         } else {
             self.inner.on_ack_frequency_update(threshold, max_delay);
         }
@@ -149,7 +163,8 @@ impl Controller for Persist {
 
     fn metrics(&self) -> ControllerMetrics {
         let mut metrics = self.inner.metrics();
-        metrics.bandwidth_estimate = self.meter.rate();
+        let shunned = self.is_shunned.load(Relaxed).then_some(1);
+        metrics.bandwidth_estimate = self.meter.rate().into_iter().chain(shunned).min();
         metrics.pacing_rate = self.reduced_rate().or(metrics.pacing_rate);
         if self
             .meter
@@ -166,6 +181,7 @@ impl Controller for Persist {
         Box::new(Self {
             inner: self.inner.clone_box(),
             slow_until: Arc::clone(&self.slow_until),
+            is_shunned: Arc::clone(&self.is_shunned),
             ..*self
         })
     }
@@ -205,10 +221,22 @@ mod tests {
             sent_at: now,
             meter,
             slow_until: Arc::default(),
+            is_shunned: Arc::default(),
         };
         for (time, rate) in [(PAUSE * 100, Some(1000)), (Duration::ZERO, None)] {
             make_room(controller.clone_box(), time);
             assert_eq!(controller.metrics().pacing_rate, rate);
+        }
+    }
+
+    #[test]
+    fn a_shunned_path_is_slow_but_not_narrow() {
+        let controller = Congestion::Cubic
+            .factory(Distance::Near)
+            .build(Instant::now(), 1200);
+        for (is_shunned, rate) in [(true, Some(1)), (false, None)] {
+            shun(controller.clone_box(), is_shunned);
+            assert_eq!(controller.metrics().bandwidth_estimate, rate);
         }
     }
 

@@ -2,6 +2,11 @@
 //!
 //! iroh opens, selects and closes all paths. But it selects only when a path or a connection is added or
 //! removed, and it tries a lost direct path once a minute (`remote_state.rs` of iroh 1.4).
+//!
+//! A connection can also lose its path through a working relay. noq acknowledges only on the selected
+//! path, and sends no keep-alives on a path that receives. While only one side selects the relay, that
+//! side hears nothing there, and abandons the path after 30 seconds. iroh opens it again only when the
+//! client selects the relay on another connection.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -12,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::bypass::bypass;
 use crate::platform::{Instant, sleep, spawn, timeout};
 use crate::transport::iroh::{
-    congestion::{make_room, prefers_relay},
+    congestion::{make_room, prefers_relay, shun},
     handle::{Dial, EndpointHandle},
 };
 
@@ -21,6 +26,10 @@ pub(crate) struct Reminders {
     /// Address of the last direct path that was selected.
     direct: Option<SocketAddr>,
     bypass: Option<AbortOnDropHandle<()>>,
+    /// Whether the connection has ever had a path through a relay.
+    had_relay: bool,
+    /// Whether this client avoids its direct paths in order to get that path back.
+    shuns_direct: bool,
     /// Number of the server's requests for a selection that were handled.
     requests: u64,
     /// Number of reminders without the expected effect.
@@ -52,13 +61,24 @@ impl Reminders {
             }
             _ => {}
         }
-        if is_direct && !is_silent && paths.iter().any(|it| it.is_relay()) {
+        let has_relay = paths.iter().any(|it| it.is_relay());
+        self.had_relay |= has_relay;
+        if is_direct && !is_silent && self.had_relay {
+            let requests = dialled.map_or(0, |_| connection.stats().frame_rx.datagram);
+            // During a download, only the server knows that the direct path is slow.
+            let shuns_direct = !has_relay && (self.shuns_direct || requests != self.requests);
+            if std::mem::replace(&mut self.shuns_direct, shuns_direct) != shuns_direct {
+                let controllers = paths
+                    .iter()
+                    .filter_map(|it| connection.congestion_state(it.id()));
+                controllers.for_each(|it| shun(it, shuns_direct));
+            }
             let rates = paths
                 .iter()
                 .map(|it| (it.is_relay(), it.stats().bandwidth_estimate));
             let is_wrong =
                 cfg!(feature = "relay-fallback") && prefers_relay(rates) != selected.is_relay();
-            self.select(connection, dialled, is_wrong);
+            self.select(connection, dialled, requests, is_wrong);
         }
         selected.stats().bandwidth_estimate == Some(0)
     }
@@ -68,12 +88,12 @@ impl Reminders {
         &mut self,
         connection: &Connection,
         dialled: Option<(&EndpointHandle, &Dial)>,
+        requests: u64,
         is_wrong: bool,
     ) {
         if !is_wrong {
             self.attempts = 0;
         }
-        let requests = dialled.map_or(0, |_| connection.stats().frame_rx.datagram);
         // An endpoint of the program may have another rule, so the pauses grow.
         let pause = PAUSE * (1 << (self.attempts / 3).min(10));
         if !is_wrong && requests == self.requests
