@@ -12,7 +12,7 @@ use prost_build::{Config, Module, ServiceGenerator};
 use prost_types::FileDescriptorSet;
 
 use crate::{
-    editions,
+    derives, editions,
     error::Error,
     existing::{Existing, conflict},
     file::SchemaFile,
@@ -186,16 +186,23 @@ impl Builder {
         let mut requests = Vec::new();
         for (file, linked) in schema.files.iter().zip(schema.pool.files()) {
             let mut proto = locations::completed(linked.file_descriptor_proto());
-            if file.has_edition() {
+            if file.proto.syntax() == "proto3" {
+                // The pool may have the file as proto2.
+                proto.syntax.clone_from(&file.proto.syntax);
+            } else if file.has_edition() {
                 editions::lower(&linked, &mut proto, &mut self.prost);
             }
             self.traits.reserve_names(&proto);
             requests.push((file.module(), proto));
         }
-        self.prost
+        requests.extend(derives::summaries(&requests, &mut self.prost));
+        let mut modules = self
+            .prost
             .service_generator(Box::new(self.traits))
             .generate(requests)
-            .map_err(|error| Error(error.to_string()))
+            .map_err(|error| Error(error.to_string()))?;
+        modules.remove(&derives::discarded());
+        Ok(modules)
     }
 }
 

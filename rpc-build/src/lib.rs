@@ -2,10 +2,12 @@
 
 mod attributes;
 mod builder;
+mod derives;
 mod editions;
 mod error;
 mod existing;
 mod file;
+mod linkable;
 mod locations;
 mod merge;
 mod names;

@@ -8,6 +8,7 @@ use crate::{
     editions,
     error::Error,
     file::{SchemaFile, encode_set, with_imports},
+    linkable,
 };
 
 pub(crate) struct Schema {
@@ -20,13 +21,29 @@ pub(crate) struct Schema {
 impl Schema {
     pub(crate) fn link(mut files: Vec<SchemaFile>) -> Result<Self, Error> {
         files.iter().try_for_each(|it| check(&it.proto))?;
-        let encoded: Result<Vec<_>, _> = files.iter().map(editions::for_pool).collect();
-        let pool = DescriptorPool::decode(&*encode_set(encoded?.into_iter()))
+        let mut rewritten = Vec::from_iter(files.iter().map(|it| it.proto.clone()));
+        linkable::rewrite(&mut rewritten, false);
+        let mut encoded = Vec::new();
+        for (file, proto) in files.iter().zip(&rewritten) {
+            encoded.push(if file.proto == *proto {
+                editions::for_pool(file)?
+            } else {
+                editions::for_pool(&SchemaFile::decode(&linkable::transfer(
+                    proto,
+                    &file.encoded,
+                )?)?)?
+            });
+        }
+        let pool = DescriptorPool::decode(&*encode_set(encoded.into_iter()))
             .map_err(|error| Error(format!("the schema is invalid: {error}")))?;
         // The pool completes the names of types, which some servers leave relative.
-        for (file, linked) in files.iter_mut().zip(pool.files()) {
-            if !file.has_edition() && file.proto != *linked.file_descriptor_proto() {
-                *file = SchemaFile::decode(&linked.encode_to_vec())?;
+        for ((file, proto), linked) in files.iter_mut().zip(&rewritten).zip(pool.files()) {
+            if !file.has_edition() && proto != linked.file_descriptor_proto() {
+                let mut encoded = linked.encode_to_vec();
+                if file.proto != *proto {
+                    encoded = linkable::transfer(&file.proto, &encoded)?;
+                }
+                *file = SchemaFile::decode(&encoded)?;
             }
         }
         Ok(Self { files, pool })

@@ -1,6 +1,7 @@
 //! [`Sources`]: finds and parses `.proto` files, for build scripts and for the command line.
 
 use std::{
+    collections::HashMap,
     fs,
     io::Read as _,
     path::{Path, PathBuf},
@@ -11,7 +12,7 @@ use protox::{
     file::{File, FileResolver, GoogleFileResolver, IncludeFileResolver},
 };
 
-use crate::{error::Error, file::SchemaFile, locations, text};
+use crate::{error::Error, file::SchemaFile, linkable, locations, text};
 
 /// The folders in which imports are found, in order.
 ///
@@ -29,14 +30,68 @@ impl Sources {
         &self,
         files: impl IntoIterator<Item: AsRef<Path>>,
     ) -> Result<Vec<SchemaFile>, protox::Error> {
-        let mut compiler = Compiler::with_file_resolver(self.clone());
-        compiler.include_imports(true).include_source_info(true);
         let names = files.into_iter().map(|it| self.name(it.as_ref()));
         let names = names.collect::<Result<Vec<_>, _>>()?;
+        let loaded = self.load(&names);
+        let order = Vec::from_iter(loaded.iter().map(|it| PathBuf::from(it.name())));
+        let mut rewritten =
+            Vec::from_iter(loaded.iter().map(|it| it.file_descriptor_proto().clone()));
+        linkable::rewrite(&mut rewritten, true);
+        let (mut files, mut originals) = (HashMap::new(), HashMap::new());
+        for (mut file, proto) in loaded.into_iter().zip(rewritten) {
+            if proto != *file.file_descriptor_proto() {
+                originals.insert(file.name().to_owned(), file);
+                file = proto.into();
+            }
+            files.insert(file.name().to_owned(), file);
+        }
+
+        let mut compiler = Compiler::with_file_resolver(Loaded(files, self.clone()));
+        compiler.include_imports(true).include_source_info(true);
         compiler
-            .open_files(&names)
+            .open_files(order.iter().chain(&names))
             .map_err(|error| self.explain(&error, &names).map_or(error, failure))?;
-        SchemaFile::decode_set(&compiler.encode_file_descriptor_set()).map_err(protox::Error::new)
+        let restore = |file: SchemaFile| match originals.get(file.name()) {
+            Some(original) => SchemaFile::decode(&linkable::transfer(
+                original.file_descriptor_proto(),
+                &file.encoded,
+            )?),
+            None => Ok(file),
+        };
+        SchemaFile::decode_set(&compiler.encode_file_descriptor_set())
+            .and_then(|files| files.into_iter().map(restore).collect())
+            .map_err(protox::Error::new)
+    }
+
+    /// Parses files with their imports. Each file follows its imports, so that the compiler does not recurse along a chain of them.
+    ///
+    /// Stops at the first mistake, which the compiler then reports with its place.
+    fn load(&self, names: &[PathBuf]) -> Vec<File> {
+        let root = IncludeFileResolver::new(PathBuf::new());
+        let names = names.iter().rev().filter_map(|it| root.resolve_path(it));
+        let mut open = Vec::from_iter(names.map(|it| (it, None)));
+        let (mut is_complete, mut files) = (HashMap::new(), Vec::new());
+        while let Some((name, parsed)) = open.pop() {
+            match (parsed, is_complete.get(&name)) {
+                (Some(file), _) => {
+                    is_complete.insert(name, true);
+                    files.push(file);
+                }
+                (None, Some(true)) => {}
+                // The imports form a cycle.
+                (None, Some(false)) => break,
+                (None, None) => {
+                    let Ok(file) = self.open_file(&name) else {
+                        break;
+                    };
+                    let imports = file.file_descriptor_proto().dependency.clone();
+                    is_complete.insert(name.clone(), false);
+                    open.push((name, Some(file)));
+                    open.extend(imports.into_iter().rev().map(|it| (it, None)));
+                }
+            }
+        }
+        files
     }
 
     /// Returns the path of an import in the first folder that has it.
@@ -107,6 +162,18 @@ impl FileResolver for Sources {
     }
 }
 
+/// The files that were parsed already, and the folders of the others.
+struct Loaded(HashMap<String, File>, Sources);
+
+impl FileResolver for Loaded {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        self.0
+            .get(name)
+            .cloned()
+            .map_or_else(|| self.1.open_file(name), Ok)
+    }
+}
+
 fn read(name: &str, path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     fs::File::open(path)
@@ -115,7 +182,9 @@ fn read(name: &str, path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(format!("{name} has more than {} MiB", MAX_FILE_BYTES >> 20));
     }
-    text::source(name, &bytes)
+    let source = text::source(name, &bytes)?;
+    text::check_depth(name, &source)?;
+    Ok(source)
 }
 
 fn failure(message: String) -> protox::Error {

@@ -25,6 +25,30 @@ pub(crate) fn source(name: &str, bytes: &[u8]) -> Result<String, String> {
     }
 }
 
+/// Refuses brackets and dotted names beyond [`MAX_DEPTH`]. The compiler reads options recursively, and has no limit of its own.
+pub(crate) fn check_depth(name: &str, source: &str) -> Result<(), String> {
+    let (mut at, mut brackets, mut dots) = (0, 0_usize, 0);
+    while let rest @ [first, ..] = &source.as_bytes()[at..] {
+        match first {
+            b'{' | b'<' => brackets += 1,
+            b'}' | b'>' => brackets = brackets.saturating_sub(1),
+            b'.' => dots += 1,
+            _ => {}
+        }
+        if b";,:{<".contains(first) {
+            dots = 0;
+        }
+        if brackets + dots > MAX_DEPTH {
+            let line = source[..=at].lines().count();
+            return Err(format!(
+                "{name}:{line}: a name or an option has more than {MAX_DEPTH} levels"
+            ));
+        }
+        at += token_length(rest).unwrap_or(rest.len());
+    }
+    Ok(())
+}
+
 /// Reads the bytes that are not UTF-8 as Latin-1.
 pub(crate) fn utf8_or_latin1(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -72,3 +96,6 @@ fn token_length(source: &[u8]) -> Option<usize> {
         _ => Some(1),
     }
 }
+
+/// Maximum number of nested levels, as in the decoders of protobuf.
+const MAX_DEPTH: usize = 100;

@@ -221,3 +221,21 @@ async fn arguments_without_effect_are_named() {
         assert_eq!((code, named), (0, unused), "{command}: {errors}");
     }
 }
+
+#[tokio::test]
+async fn types_are_visible_through_a_chain_of_public_imports() {
+    let user = User::new();
+    user.write(
+        "a.proto",
+        "import '0.proto'; service S { rpc Get(M) returns (M); }",
+    );
+    for n in 0..3 {
+        user.write(
+            &format!("{n}.proto"),
+            format!("import public '{}.proto';", n + 1),
+        );
+    }
+    user.write("3.proto", "message M {}");
+    user.ok("blixard describe --proto a.proto --save set").await;
+    user.ok("blixard import --descriptors set --out pb").await;
+}

@@ -7,8 +7,11 @@ use std::{
 
 use blixard_rpc::SizeLimits;
 use blixard_rpc::{
-    Channel, Code, Layer as _, Status, middleware::Deadline, proto::EncodedFiles,
-    reflection::ReflectionClient, transcode::decode_file,
+    Channel, Code, Layer as _, Status,
+    middleware::Deadline,
+    proto::EncodedFiles,
+    reflection::ReflectionClient,
+    transcode::{decode_file, flatten_imports},
 };
 use blixard_rpc_build::SchemaFile;
 use bytes::Bytes;
@@ -297,8 +300,10 @@ impl Schema {
                     ..Default::default()
                 });
         }
+        let mut files = Vec::from_iter(files.into_values());
+        flatten_imports(&mut files);
         let mut pool = self.pool.clone();
-        pool.add_file_descriptor_protos(files.into_values())
+        pool.add_file_descriptor_protos(files)
             .map_err(|error| error.to_string())?;
         // prost-reflect accepts such maps, and panics when it converts them.
         for entry in pool.all_messages().filter(|message| message.is_map_entry()) {

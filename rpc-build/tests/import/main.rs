@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod descriptors;
+mod extremes;
 mod folders;
 mod messages;
 

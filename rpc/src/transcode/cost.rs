@@ -1,5 +1,7 @@
 //! [`Cost`]: estimates the memory and the depth of a conversion before it begins. Four bytes of input can take hundreds of bytes of memory.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
@@ -16,26 +18,37 @@ pub(super) struct Cost {
 }
 
 impl Cost {
-    pub(super) fn check_json(json: &[u8]) -> Result<()> {
+    pub(super) fn check_json(json: &[u8], message: &MessageDescriptor) -> Result<()> {
         let mut cost = Self::default();
-        let (mut bytes, mut is_string, mut depth) = (json.iter(), false, 0);
+        let (mut bytes, mut is_string, mut commas) = (json.iter(), false, 0_usize);
+        // Each open bracket, with the depth outside of it.
+        let (mut open, mut depth) = (Vec::new(), 0);
         while let Some(byte) = bytes.next() {
             match byte {
                 b'"' => is_string = !is_string,
                 b'\\' => _ = bytes.next(),
-                // The string may be a `FieldMask`, which is split at each comma.
-                b',' if is_string => cost.add(3 * VALUE_BYTES, depth),
+                b',' if is_string => commas += 1,
                 _ if is_string => {}
                 b'{' | b'[' => {
-                    depth += 1;
+                    // As in protobuf, a repeated field is no level of its own.
+                    let is_field = matches!((open.last(), byte), (Some((b'{', _)), b'['));
+                    open.push((*byte, depth));
+                    depth += u32::from(!is_field);
                     cost.add(MESSAGE_BYTES, depth);
+                    cost.check()?;
                 }
-                b'}' | b']' => depth = depth.saturating_sub(1),
+                b'}' | b']' => (_, depth) = open.pop().unwrap_or_default(),
                 b',' => cost.add(VALUE_BYTES, depth),
                 _ => {}
             }
         }
-        cost.check()
+        cost.check()?;
+        // A `FieldMask` is split at each comma.
+        cost.add(commas.saturating_mul(3 * VALUE_BYTES), 0);
+        match cost.check() {
+            Err(status) if may_contain_mask(message) => Err(status),
+            _ => Ok(()),
+        }
     }
 
     /// Decodes a message, unless the message or the contents of its `Any` fields exceed the limits.
@@ -152,6 +165,19 @@ impl Cost {
              split the message, or use protobuf"
         )))
     }
+}
+
+fn may_contain_mask(message: &MessageDescriptor) -> bool {
+    let (mut open, mut seen) = (vec![Kind::Message(message.clone())], HashSet::new());
+    while let Some(kind) = open.pop() {
+        if let Kind::Message(message) = kind
+            && seen.insert(message.full_name().to_owned())
+        {
+            open.extend(message.fields().map(|it| it.kind()));
+            open.extend(message.extensions().map(|it| it.kind()));
+        }
+    }
+    seen.contains("google.protobuf.FieldMask") || seen.contains("google.protobuf.Any")
 }
 
 fn kind_of(message: &MessageDescriptor, number: u32) -> Option<Kind> {

@@ -17,10 +17,15 @@ use prost_types::{
     uninterpreted_option::NamePart,
 };
 
-use crate::status::{Result, Status};
+use super::linkable::{has_deep_option, has_similar_fields, separate_json_names};
+use crate::{
+    method::MAX_DEPTH,
+    status::{Result, Status},
+};
 
 /// Decodes a `FileDescriptorProto` for a pool of prost-reflect. A file with an edition becomes a
-/// proto2 file for which a [`Transcoder`](super::Transcoder) reads and writes the same bytes.
+/// proto2 file for which a [`Transcoder`](super::Transcoder) reads and writes the same bytes. Fields with the same JSON name,
+/// which proto2 allows, get their declared names in JSON.
 ///
 /// # Errors
 /// Returns `INVALID_ARGUMENT` if the file is malformed or has an unknown syntax or edition.
@@ -35,7 +40,17 @@ pub fn decode_file(encoded: &[u8]) -> Result<FileDescriptorProto> {
             file.syntax()
         )));
     }
-    if file.syntax() != "editions" {
+    if has_deep_option(&file) {
+        return Err(Status::invalid_argument(format!(
+            "{:?} has an uninterpreted option with more than {MAX_DEPTH} parts",
+            file.name()
+        )));
+    }
+    file.message_type.iter_mut().for_each(separate_json_names);
+    // prost-reflect accepts similar names only in proto2.
+    let lowers_proto3 =
+        file.syntax() == "proto3" && file.message_type.iter().any(has_similar_fields);
+    if file.syntax() != "editions" && !lowers_proto3 {
         drop_generator_features(&mut file);
         file.syntax.take_if(|syntax| syntax.is_empty());
         return Ok(file);
@@ -47,7 +62,10 @@ pub fn decode_file(encoded: &[u8]) -> Result<FileDescriptorProto> {
             file.name()
         )));
     }
-    let features = lost.options.features.or(DEFAULTS);
+    let features = lost.options.features.or(Features {
+        presence: lowers_proto3.then_some(IMPLICIT),
+        ..DEFAULTS
+    });
     lower_extensions(&mut file.extension, &lost.extensions, features);
     let scope = match file.package() {
         "" => String::new(),
@@ -125,7 +143,11 @@ fn lower_field(field: &mut FieldDescriptorProto, features: Features) {
     let is_explicit = is_message || field.oneof_index.is_some() || field.extendee.is_some();
     if field.label() == Label::Repeated {
         if !is_message && !matches!(field.r#type(), Type::String | Type::Bytes) {
-            field.options.get_or_insert_default().packed = Some(features.repeated == Some(PACKED));
+            field
+                .options
+                .get_or_insert_default()
+                .packed
+                .get_or_insert(features.repeated == Some(PACKED));
         }
     } else if features.presence == Some(LEGACY_REQUIRED) {
         field.set_label(Label::Required);

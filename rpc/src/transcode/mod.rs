@@ -21,6 +21,7 @@ mod cost;
 mod editions;
 mod explain;
 mod field;
+mod linkable;
 mod pool;
 mod read;
 mod scalar;
@@ -28,6 +29,7 @@ mod transcoder;
 mod write;
 
 pub use editions::decode_file;
+pub use linkable::flatten_imports;
 pub use pool::{descriptors, find_method};
 pub use prost_reflect;
 pub use transcoder::{MAX_JSON_BYTES, Transcoder};

@@ -2,7 +2,7 @@
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
-use super::editions::decode_file;
+use super::{editions::decode_file, linkable::flatten_imports};
 use crate::{
     method::{ServiceDescriptor, file_descriptor_set},
     proto::Originals,
@@ -21,6 +21,7 @@ pub fn descriptors(services: &[&ServiceDescriptor]) -> Result<DescriptorPool> {
         *file = decode_file(&originals.encode(file))
             .map_err(|status| Status::internal(status.message().to_owned()))?;
     }
+    flatten_imports(&mut files.file);
     let mut pool = DescriptorPool::global();
     pool.add_file_descriptor_set(files)
         .map_err(|error| Status::internal(error.to_string()))?;

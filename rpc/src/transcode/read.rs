@@ -28,6 +28,8 @@ use super::{
 /// Reads the JSON of a value ([`Kind`]), of an object ([`MessageDescriptor`]) or of a [`Field`].
 pub(super) struct Reader<'a, T> {
     pub(super) of: &'a T,
+    /// Number of enclosing messages that the current deserializer has entered.
+    pub(super) depth: u8,
     pub(super) ignores_unknown: bool,
     pub(super) expands_cbor: bool,
 }
@@ -36,6 +38,7 @@ impl<T> Reader<'_, T> {
     const fn with<'b, U>(&self, of: &'b U) -> Reader<'b, U> {
         Reader {
             of,
+            depth: self.depth,
             ignores_unknown: self.ignores_unknown,
             expands_cbor: self.expands_cbor,
         }
@@ -76,7 +79,14 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, Kind> {
 }
 
 impl<'de> Reader<'_, MessageDescriptor> {
-    pub(super) fn message<D: Deserializer<'de>>(self, json: D) -> Result<Vec<u8>, D::Error> {
+    pub(super) fn message<D: Deserializer<'de>>(mut self, json: D) -> Result<Vec<u8>, D::Error> {
+        if self.depth == DESERIALIZER_DEPTH {
+            self.depth = 0;
+            return self
+                .message(<&RawValue>::deserialize(json)?)
+                .map_err(Error::custom);
+        }
+        self.depth += 1;
         if self.expands_cbor && cbor::is_cbor(self.of) {
             return cbor::read(json);
         }
@@ -330,3 +340,6 @@ fn insert_once<K: Ord, V, E: Error>(
 fn join<K>(parts: BTreeMap<K, Vec<u8>>) -> Vec<u8> {
     parts.into_values().collect::<Vec<_>>().concat()
 }
+
+/// Levels of messages after which a new deserializer reads on. serde_json stops at 128 brackets, and a message in a list takes two.
+const DESERIALIZER_DEPTH: u8 = 50;

@@ -87,11 +87,12 @@ impl Transcoder {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` with the path of the field and its allowed values, or `RESOURCE_EXHAUSTED` if the message is too large.
     pub fn to_protobuf(&self, json: &[u8]) -> Result<Bytes> {
-        Cost::check_json(json)?;
+        Cost::check_json(json, &self.message)?;
         let (mut reader, mut track) = (Deserializer::from_slice(json), Track::new());
         let tracked = serde_path_to_error::Deserializer::new(&mut reader, &mut track);
         let root = Reader {
             of: &self.message,
+            depth: 0,
             ignores_unknown: self.ignores_unknown,
             expands_cbor: self.expands_cbor,
         };

@@ -2,7 +2,7 @@
 
 use blixard_rpc::{
     Code,
-    transcode::{Transcoder, prost_reflect::DescriptorPool},
+    transcode::{Transcoder, decode_file, prost_reflect::DescriptorPool},
 };
 use prost::Message as _;
 
@@ -189,5 +189,54 @@ fn times_with_invalid_nanoseconds_have_no_json() {
         let time = prost_types::Duration { seconds, nanos }.encode_to_vec();
         let json = transcoder(&format!("google.protobuf.{name}")).to_json(time.into());
         assert_eq!(json.is_ok(), is_valid, "{json:?}");
+    }
+}
+
+#[test]
+fn lists_and_commas_do_not_lower_the_limits() {
+    let all = transcoder("All");
+    let nested = |levels| [r#"{"more":["#.repeat(levels), "]}".repeat(levels)].join("{}");
+    let encoded = all.to_protobuf(nested(99).as_bytes()).unwrap();
+    assert_eq!(all.to_json(encoded).unwrap(), nested(99));
+    let status = all.to_protobuf(nested(100).as_bytes()).unwrap_err();
+    assert_eq!(status.code(), Code::ResourceExhausted);
+
+    let table = format!("\"{}\"", ",".repeat(3_000_000));
+    transcoder("google.protobuf.StringValue")
+        .to_protobuf(table.as_bytes())
+        .unwrap();
+}
+
+#[test]
+fn a_descriptor_with_a_deep_option_is_refused() {
+    let option = ["a{".repeat(5000), "}".repeat(5000)].concat();
+    let source = format!("message M {{ enum E {{ A = 0 [(o) = {{{option}}}]; }} }}");
+    let file = protox::file::File::from_source("a.proto", &source).unwrap();
+    decode_file(&file.file_descriptor_proto().encode_to_vec()).unwrap_err();
+}
+
+#[test]
+fn fields_with_similar_names_keep_their_values() {
+    for (source, json, encoded, canonical) in [
+        (
+            "message M { optional int32 line_1 = 1; optional int32 line1 = 2; optional int32 a_b = 3; }",
+            r#"{"line_1":1,"line1":2,"a_b":0}"#,
+            &[8, 1, 16, 2, 24, 0][..],
+            r#"{"line_1":1,"line1":2,"aB":0}"#,
+        ),
+        (
+            "syntax = 'proto3'; message M { int32 a_b = 1; repeated int32 ab = 2; optional int32 c = 3; }",
+            r#"{"aB":0,"ab":[5],"c":0}"#,
+            &[18, 1, 5, 24, 0],
+            r#"{"ab":[5],"c":0}"#,
+        ),
+    ] {
+        let file = protox::file::File::from_source("a.proto", source).unwrap();
+        let file = decode_file(&file.file_descriptor_proto().encode_to_vec()).unwrap();
+        let mut pool = DescriptorPool::global();
+        pool.add_file_descriptor_proto(file).unwrap();
+        let message = Transcoder::new(pool.get_message_by_name("M").unwrap());
+        assert_eq!(message.to_protobuf(json.as_bytes()).unwrap(), encoded);
+        assert_eq!(message.to_json(encoded.into()).unwrap(), canonical);
     }
 }
