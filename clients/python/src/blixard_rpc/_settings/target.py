@@ -30,7 +30,9 @@ def parse_target(target: str) -> Target:
         why = "is neither a ticket nor the key of a server"
         if text.startswith(_PREFIX):
             why = "is an incomplete or damaged ticket; copy it again"
-        raise ValueError(f"{target!r} {why}") from None
+        # A URL may contain a password or a token, and so may the ticket of an earlier release.
+        is_secret = text.startswith(_PREFIX) or any(it in text for it in "@?#")
+        raise ValueError(f"{'the target' if is_secret else repr(target)} {why}") from None
     address = ticket.endpoint_addr()
     return Target(address.id(), _relays(ticket), address.direct_addresses())
 

@@ -37,7 +37,8 @@ class Tokens:
             url = parts._replace(query=urlencode([it for it in query if it[0] != "token"])).geturl()
         scheme, host, _ = origin = _origin(url)
         unbound = self._unbound if scheme == "https" or _is_loopback(host) else None
-        return Relay(url, self._bound.get(origin) or in_url or unbound)
+        # The token in an old ticket may have been replaced.
+        return Relay(url, self._bound.get(origin) or unbound or in_url)
 
 
 def _parse(token: str) -> str:
@@ -50,8 +51,13 @@ def _parse(token: str) -> str:
 
 
 def _origin(url: str) -> tuple[str, str, int | None]:
-    parts = urlsplit(url)
-    return parts.scheme, (parts.hostname or "").rstrip("."), parts.port or _PORTS.get(parts.scheme)
+    try:
+        parts = urlsplit(url)
+        port = parts.port or _PORTS.get(parts.scheme)
+    except ValueError:
+        # The original error repeats the port, which may be a part of a password.
+        raise ValueError("the URL of a relay has an invalid host or port") from None
+    return parts.scheme, (parts.hostname or "").rstrip("."), port
 
 
 def _is_loopback(host: str) -> bool:

@@ -16,7 +16,8 @@ _RESERVED = re.compile(
     rb"|transfer-encoding|upgrade|user-agent"
 )
 # grpcio replaces these entries with its own, so the caller's values never reach a server.
-_OVERWRITTEN = (b"content-type", b"te", b"user-agent")
+# The encodings would make the server expect and send compressed messages.
+_OVERWRITTEN = (b"content-type", b"te", b"user-agent", b"grpc-accept-encoding", b"grpc-encoding")
 
 
 def validate(metadata: Metadata) -> Pairs:
