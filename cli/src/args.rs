@@ -2,7 +2,11 @@
 
 use std::{ffi::OsString, fs, iter::successors, path::PathBuf};
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
+use blixard_rpc::status::without_secrets;
+use clap::{
+    CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
+    error::{ContextKind, ContextValue, ErrorKind},
+};
 use clap_complete::Shell;
 
 use crate::{
@@ -57,7 +61,8 @@ impl Cli {
             // clap would name only one letter of `-some-flag`.
             Err(error) if error.kind() == ErrorKind::UnknownArgument => parse(is_word),
             parsed => parsed,
-        }?;
+        }
+        .map_err(hide_secrets)?;
         let mut cli = Self::from_arg_matches(&matches)?;
         cli.is_insecure = successors(Some(&matches), |it| Some(it.subcommand()?.1))
             .any(|it| matches!(it.try_get_one("insecure"), Ok(Some(true))));
@@ -138,4 +143,20 @@ impl Command {
                 .map_err(|error| Error::file("write into", &folder, error)),
         }
     }
+}
+
+/// Removes passwords and tokens from the argument that an error repeats.
+fn hide_secrets(mut error: clap::Error) -> clap::Error {
+    for kind in [
+        ContextKind::InvalidValue,
+        ContextKind::InvalidArg,
+        ContextKind::InvalidSubcommand,
+    ] {
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && text.contains([':', '='])
+        {
+            error.insert(kind, ContextValue::String(without_secrets(text)));
+        }
+    }
+    error
 }

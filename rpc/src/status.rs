@@ -4,7 +4,7 @@ use std::{any::TypeId, error::Error as StdError, fmt, sync::Arc};
 
 use bytes::Bytes;
 
-pub use crate::text::OneLine;
+pub use crate::text::{OneLine, without_secrets};
 use crate::{code::Code, metadata::Metadata};
 
 /// The result of a call. The error type is [`Status`] by default.

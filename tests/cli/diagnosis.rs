@@ -228,3 +228,18 @@ async fn relays_are_used_and_checked() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn errors_repeat_no_secret_of_a_url() {
+    let user = User::new();
+    for url in [
+        "http://u:hid den@localhost",
+        "http://localhost/x?token=hidden",
+        "localhost:1?token=hidden",
+    ] {
+        for command in ["", "health", "health a b", "expose a --relay"] {
+            let (code, _, errors) = user.run(&format!("blixard {command} '{url}'")).await;
+            assert!(code == 2 && !errors.contains("hid"), "{command}: {errors}");
+        }
+    }
+}

@@ -15,7 +15,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Returns the proxy for a host, which has brackets if it is an IPv6 address.
+    /// Returns the proxy for a host, which has brackets if it is an IPv6 address. A port may follow the host.
     ///
     /// All connections are tunnels. Those without TLS therefore also follow `HTTPS_PROXY`, as in
     /// other gRPC libraries.
@@ -37,6 +37,9 @@ impl Proxy {
                 (!value.is_empty()).then_some((*name, value))
             })
         };
+        let target: Uri = format!("https://{host}").parse().unwrap_or_default();
+        let host = target.host().unwrap_or(host);
+        let port = target.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         // In a CGI program, a request header sets `HTTP_PROXY`.
         let names = ["HTTP_PROXY", "http_proxy", "HTTPS_PROXY", "https_proxy"];
         let skipped = if is_tls {
@@ -48,7 +51,7 @@ impl Proxy {
             return Ok(None);
         };
         let (_, exceptions) = first(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
-        let target: Uri = format!("https://{host}").parse().unwrap_or_default();
+        let exceptions = exceptions_at(&exceptions, port);
         #[allow(deprecated, reason = "hyper-util 0.1.21 lacks `build_lossy`")]
         let intercept = |url: &str| {
             let matcher = Matcher::builder().all(url).no(exceptions.as_str());
@@ -58,13 +61,7 @@ impl Proxy {
         if exceptions.split(',').any(|it| it.trim() == "*") || intercept("http://proxy").is_none() {
             return Ok(None);
         }
-        let url = if value.contains("://") {
-            value
-        } else {
-            format!("http://{value}")
-        };
-        // The matcher ends the credentials at the first `@`, and takes their rest for the address.
-        let url = url.replacen('@', "%40", url.matches('@').count().saturating_sub(1));
+        let url = with_encoded_credentials(&value);
         let is_valid = |it: &Intercept| {
             let uri = it.uri();
             let port = uri
@@ -109,6 +106,42 @@ impl fmt::Display for Proxy {
             .map_or("", |it| it.as_str());
         write!(f, "the proxy {address} in {}", self.variable)
     }
+}
+
+/// Completes the URL of a proxy, and percent-encodes all text before its last `@`.
+///
+/// Parsers end the credentials at a `/`, `?`, `#` or `@` in a password, and take a part of them for the address.
+fn with_encoded_credentials(value: &str) -> String {
+    let (scheme, rest) = value
+        .split_once("://")
+        .filter(|(scheme, _)| scheme.bytes().all(|it| it.is_ascii_alphanumeric()))
+        .unwrap_or(("http", value));
+    let Some((credentials, address)) = rest.rsplit_once('@') else {
+        return format!("{scheme}://{rest}");
+    };
+    let encode = |byte: u8| match byte {
+        // The credentials may be encoded already.
+        b'%' | b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let parts = credentials.splitn(2, ':');
+    let parts: Vec<String> = parts.map(|it| it.bytes().map(encode).collect()).collect();
+    format!("{scheme}://{}@{address}", parts.join(":"))
+}
+
+/// Returns the entries of `NO_PROXY` that apply to a port. The matcher would ignore `host:port`, `*.domain` and `[address]`.
+fn exceptions_at(list: &str, port: u16) -> String {
+    let port = format!(":{port}");
+    let entries = list.split([',', ' ']).map(|entry| {
+        // The last group of an IPv6 address looks like a port.
+        let host = entry
+            .strip_suffix(&port)
+            .filter(|it| it.ends_with(']') || !it.contains(':'));
+        host.unwrap_or(entry)
+            .trim_start_matches("*.")
+            .trim_matches(['[', ']'])
+    });
+    Vec::from_iter(entries).join(",")
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -203,6 +236,43 @@ mod tests {
                 found.contains(expected) && !found.contains("secret"),
                 "{variables}: {found}"
             );
+        }
+    }
+
+    #[test]
+    fn a_password_may_contain_any_character() {
+        let marks = (' '..='~').map(|it| format!("12{it}xy"));
+        for password in marks.chain(["a://b", "ü", "::::::::::"].map(String::from)) {
+            for scheme in ["", "http://"] {
+                let variable = |name: &str| {
+                    (name == "HTTPS_PROXY").then(|| format!("{scheme}u:{password}@p:1/"))
+                };
+                let proxy = Proxy::find("a.example", true, variable).unwrap().unwrap();
+                assert_eq!(proxy.to_string(), "the proxy p:1 in HTTPS_PROXY");
+                let sent = data_encoding::BASE64.encode(format!("u:{password}").as_bytes());
+                assert_eq!(
+                    *proxy.intercept.basic_auth().unwrap(),
+                    format!("Basic {sent}")
+                );
+            }
+        }
+        assert_eq!(with_encoded_credentials("u:%2F/@p"), "http://u:%2F%2F@p");
+    }
+
+    #[test]
+    fn exceptions_may_have_ports_wildcards_and_brackets() {
+        for (exception, host, is_direct) in [
+            ("a.example:5", "a.example:5", true),
+            ("a.example:5", "a.example:55", false),
+            ("a.example:443", "a.example", true),
+            ("*.example", "a.example:5", true),
+            ("[2001:db8::1]:5", "[2001:db8::1]:5", true),
+            ("[2001:db8::1]:6", "[2001:db8::1]:5", false),
+            ("2001:db8::1:5", "[2001:db8::1]:5", false),
+            ("", "localhost:5", true),
+        ] {
+            let found = find(&format!("HTTPS_PROXY=p:1 NO_PROXY={exception}"), host, true);
+            assert_eq!(found == "direct", is_direct, "{exception} {host}");
         }
     }
 }

@@ -153,6 +153,25 @@ fn servers_are_discovered_beside_malformed_announcements() {
 }
 
 #[test]
+fn servers_are_discovered_beside_a_vpn() {
+    in_lab(&["blixard"], || {
+        let site = Site::public();
+        // The default routes of both hosts lead elsewhere.
+        lab::run(&format!(
+            "ip link add near up type veth peer near netns {}; ip address add 10.9.0.1/24 dev near
+             ip link add vpn up type veth peer far; ip link set far up
+             ip address add 10.8.0.1/24 dev vpn; ip route add default dev vpn",
+            site.name()
+        ));
+        site.run("ip link set near up; ip address add 10.9.0.2/24 dev near");
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let server = serve(Handler::router()).bind("10.9.0.1:0").announce();
+        let server = runtime.block_on(server.spawn()).unwrap();
+        until(&site, "blixard discover", &server.ticket());
+    });
+}
+
+#[test]
 fn a_flood_of_announcements_empties_the_cache_and_keeps_the_list() {
     static WARNINGS: AtomicUsize = AtomicUsize::new(0);
     in_lab(&[], || {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use toml::de::{DeTable, DeValue};
 
 use super::{error::ConfigError, key::joined};
+use crate::text::without_secrets;
 
 /// Settings and subsections by name.
 pub(super) type Tree = BTreeMap<String, Node>;
@@ -20,7 +21,7 @@ pub(super) enum Node {
 pub(super) struct Setting {
     /// The content of a string without its quotes, or the text of any other value.
     pub(super) text: String,
-    /// The value as it was written, for messages.
+    /// The value as it was written, for messages. URLs have lost their secrets.
     pub(super) shown: String,
     /// Location of the setting: a file and a line, or the name of an environment variable.
     pub(super) origin: String,
@@ -61,7 +62,7 @@ pub(super) fn overlay(
         };
         let path = path(key);
         let setting = Setting {
-            shown: format!("{value:?}"),
+            shown: shown(format!("{value:?}")),
             text: value,
             origin: name.clone(),
         };
@@ -90,7 +91,7 @@ fn section(table: &DeTable<'_>, source: &str, file: &str) -> Tree {
         };
         Node::Setting(Setting {
             text,
-            shown: written(value, source),
+            shown: shown(written(value, source)),
             origin,
         })
     };
@@ -98,6 +99,14 @@ fn section(table: &DeTable<'_>, source: &str, file: &str) -> Tree {
         .iter()
         .map(|(key, value)| (key.get_ref().to_string(), node(value, key.span().start)))
         .collect()
+}
+
+fn shown(value: String) -> String {
+    if value.contains([':', '=']) {
+        without_secrets(&value)
+    } else {
+        value
+    }
 }
 
 fn written(value: &toml::Spanned<DeValue<'_>>, source: &str) -> String {
@@ -149,5 +158,23 @@ fn set(tree: &mut Tree, path: &[String], setting: Setting) -> Result<(), &'stati
     match node {
         Node::Section(inner, _) => set(inner, rest, setting),
         Node::Setting(_) => Err("a setting cannot contain other keys"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_get_no_secret_of_a_url() {
+        let source = "a = ['https://r', 'https://u:secret@r']\nb = 'r/x?token=secret'";
+        let mut tree = read(source, "file").unwrap();
+        overlay(&mut tree, "P", [("P_C".into(), "u:secret@r".into())]).unwrap();
+        for node in tree.values() {
+            assert!(
+                matches!(node, Node::Setting(it) if !it.shown.contains("secret")),
+                "{node:?}"
+            );
+        }
     }
 }

@@ -273,9 +273,10 @@ impl NetworkConfig {
             return Ok(None);
         }
         let relays: Vec<RelayUrl> = self.relay_map().urls();
-        let mut proxies = relays
-            .iter()
-            .filter_map(|relay| Proxy::of(relay.host_str()?, relay.scheme() != "http").transpose());
+        let mut proxies = relays.iter().filter_map(|relay| {
+            let host = format!("{}:{}", relay.host_str()?, relay.port_or_known_default()?);
+            Proxy::of(&host, relay.scheme() != "http").transpose()
+        });
         proxies.next().transpose()
     }
 

@@ -6,7 +6,7 @@ use iroh::{EndpointAddr, EndpointId};
 use iroh_tickets::endpoint::EndpointTicket;
 
 use super::token::without_tokens;
-use crate::status::{Result, Status};
+use crate::status::{Result, Status, without_secrets};
 
 /// Address of a peer: its key, optionally with network addresses. The key alone is sufficient if an address lookup knows the peer.
 ///
@@ -64,6 +64,7 @@ impl FromStr for IrohPeer {
         text.parse::<EndpointTicket>()
             .map(Self::from)
             .map_err(|error| {
+                let text = without_secrets(text);
                 Status::invalid_argument(format!(
                     "{text:?} is neither a key nor a ticket of an endpoint"
                 ))

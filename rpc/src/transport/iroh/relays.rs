@@ -24,7 +24,7 @@ use crate::{
 /// Maximum time for which a starting server waits for a relay.
 pub const RELAY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Parses the URL of a relay.
+/// Parses the URL of a relay. The path `/relay` is removed, because iroh adds it.
 ///
 /// # Errors
 /// Returns `INVALID_ARGUMENT` if the text is not an HTTP URL, or has parts that iroh would ignore.
@@ -32,15 +32,29 @@ pub fn parse_relay(text: &str) -> Result<RelayUrl> {
     let url = text.trim().parse::<RelayUrl>().ok();
     let problem = match url.filter(|url| ["http", "https"].contains(&url.scheme())) {
         None => "expected a URL such as https://relay.example.org",
-        Some(url) if !matches!(url.path(), "/" | "/relay") || url.fragment().is_some() => {
+        Some(url)
+            if !matches!(url.path(), "/" | "/relay" | "/relay/") || url.fragment().is_some() =>
+        {
             "iroh connects to /relay on the host, and would ignore this path or fragment"
         }
-        Some(url) if !url.username().is_empty() || url.password().is_some() => {
+        Some(url) if has_credentials(&url) => {
             "relays take a token instead of a user and a password, which every ticket would show"
         }
-        Some(url) => return Ok(url),
+        Some(url) => {
+            // iroh would take two spellings for two relays.
+            let mut url = (*url).clone();
+            url.set_path("/");
+            return Ok(url.into());
+        }
     };
     Err(Status::invalid_argument(problem))
+}
+
+fn has_credentials(url: &RelayUrl) -> bool {
+    // With a `?` in the password, the user is read as the host, and the host as a part of the query.
+    !url.username().is_empty()
+        || url.password().is_some()
+        || url.query_pairs().any(|(key, _)| key.contains('@'))
 }
 
 impl NetworkConfig {
@@ -305,3 +319,26 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// First and longest time between the checks of a server without a relay.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(4);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_may_have_the_path_that_iroh_uses() {
+        for path in ["", "/", "/relay", "/relay/"] {
+            let url = parse_relay(&format!("https://r.example{path}?token=a@b")).unwrap();
+            assert_eq!(url.as_str(), "https://r.example/?token=a@b");
+        }
+        for rest in [
+            "r/other",
+            "r/relay/x",
+            "u:1@r",
+            "u:1/a@r",
+            "u:1?a@r",
+            "u:1#a@r",
+        ] {
+            parse_relay(&format!("https://{rest}")).unwrap_err();
+        }
+    }
+}

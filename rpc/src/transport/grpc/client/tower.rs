@@ -89,7 +89,10 @@ impl<S> Grpc<S> {
         self.origin = Origin {
             prefix: parts.path_and_query.filter(|path| path != "/"),
             scheme: parts.scheme,
-            authority: parts.authority,
+            // HTTP/2 forbids a user and a password here (RFC 9113, section 8.3.1), and servers log the authority.
+            authority: parts
+                .authority
+                .and_then(|it| it.as_str().rsplit('@').next()?.parse().ok()),
         };
         self
     }

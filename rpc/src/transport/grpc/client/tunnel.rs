@@ -61,6 +61,8 @@ pub(super) async fn status(stream: &mut (impl AsyncRead + Unpin)) -> Result<u16,
         match (code, &line[..]) {
             // The first byte exposes most other protocols.
             (None, [_] | [.., b'\n']) => code = parse_status_line(&line)?,
+            // Interim responses precede the final response (RFC 9110, section 15.2).
+            (Some(100 | 102..200), b"\n" | b"\r\n") => code = None,
             (Some(code), b"\n" | b"\r\n") => return Ok(code),
             // No header affects the tunnel.
             _ => {}
@@ -106,6 +108,11 @@ mod tests {
                 "HTTP/1.0 200 Connection established\r\nVia: x\r\n\r\nrest",
                 Ok(200),
             ),
+            (
+                "HTTP/1.1 100\r\n\r\nHTTP/1.1 103\na: b\n\nHTTP/1.1 200\n\nrest",
+                Ok(200),
+            ),
+            (&"HTTP/1.1 100\n\n".repeat(2000), Err(TooLarge)),
             ("HTTP/1.1 407\n\nrest", Ok(407)),
             ("\r\nHTTP/1.1  200  OK\r\nno header\r\n\r\nrest", Ok(200)),
             ("HTTP/1.1 200 OK\r\n", Err(NotHttp)),
