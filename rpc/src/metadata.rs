@@ -113,9 +113,23 @@ impl Metadata {
     /// Adds an entry that was received from a peer. The same rules apply, except that the key may begin with `grpc-`: transports and
     /// middleware use such entries, and newer peers may send further ones.
     ///
+    /// `grpc-encoding` and `grpc-accept-encoding` are ignored. They describe one connection, and would make the next peer misread messages.
+    ///
     /// # Errors
     /// Returns an error if the key or the value violates these rules.
     pub fn append_raw(&mut self, key: String, value: Bytes) -> Result<(), InvalidMetadata> {
+        if matches!(&*key, "grpc-encoding" | "grpc-accept-encoding") {
+            return Ok(());
+        }
+        self.append_from_wire(key, value)
+    }
+
+    /// Adds an entry like [`append_raw`](Self::append_raw), and keeps the entries that negotiate compression.
+    pub(crate) fn append_from_wire(
+        &mut self,
+        key: String,
+        value: Bytes,
+    ) -> Result<(), InvalidMetadata> {
         check_key(&key)?;
         if !is_binary(&key) && !value.iter().all(|byte| (0x20..=0x7e).contains(byte)) {
             return Err(InvalidMetadata::Value);
@@ -268,7 +282,7 @@ impl fmt::Display for InvalidMetadata {
 impl std::error::Error for InvalidMetadata {}
 
 /// Key of the number of previous attempts, which the server reads.
-const PREVIOUS_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
+pub(crate) const PREVIOUS_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
 
 fn is_binary(key: &str) -> bool {
     key.ends_with("-bin")
@@ -381,5 +395,14 @@ mod tests {
             received.append_raw(key.to_owned(), value.clone()).unwrap();
         }
         assert_eq!(received.get(PREVIOUS_ATTEMPTS), Some("2"));
+    }
+
+    #[test]
+    fn copied_headers_negotiate_no_compression() {
+        let mut metadata = Metadata::new();
+        for key in ["grpc-encoding", "grpc-accept-encoding"] {
+            metadata.append_raw(key.to_owned(), "gzip".into()).unwrap();
+        }
+        assert!(metadata.is_empty());
     }
 }

@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use crate::{platform::Instant, status::Status};
+use super::Request;
+use crate::{metadata::PREVIOUS_ATTEMPTS, platform::Instant, status::Status};
 
 /// Trailing metadata key of the delay before a retry, in milliseconds.
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
@@ -86,6 +87,16 @@ impl Throttle {
     /// Returns whether failed calls may be retried now.
     pub(crate) fn allows(&self) -> bool {
         self.tokens.load(Relaxed) > self.max / 2
+    }
+}
+
+impl Request {
+    /// Tells the server the number of earlier attempts, unless that entry would push the metadata over its limit.
+    pub(crate) fn set_previous_attempts(&mut self, attempts: u32) {
+        self.metadata.set_previous_attempts(attempts);
+        if !self.sizes.allow(&self.metadata) {
+            self.metadata.remove(PREVIOUS_ATTEMPTS);
+        }
     }
 }
 

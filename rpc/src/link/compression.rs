@@ -52,6 +52,8 @@ pub(super) async fn call(
     mut request: Request,
 ) -> Result<Response> {
     let compression = request.compression.take().unwrap_or_default();
+    // A relay may have received this entry without `ACCEPTED`, where it means nothing.
+    request.metadata.remove(ENCODING);
     let accepted = encoding::names(
         compression
             .chosen_encoding()

@@ -88,7 +88,7 @@ impl<C: Connect> Policy for Attempts<'_, C> {
     async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
         let (target, request) = (self.target, &mut kept.request);
         if self.retries > 0 {
-            request.metadata.set_previous_attempts(self.retries);
+            request.set_previous_attempts(self.retries);
         }
         let (method, unsent) = (&request.method, &request.attempt.unsent);
         let tried = request.attempt.tried.as_deref();

@@ -53,7 +53,7 @@ impl EntryLimits {
         self.bytes -= size;
         self.entries -= 1;
         metadata
-            .append_raw(key.to_owned(), Bytes::copy_from_slice(value))
+            .append_from_wire(key.to_owned(), Bytes::copy_from_slice(value))
             .map_err(|_| WireError::Malformed("metadata"))
     }
 }

@@ -381,3 +381,18 @@ async fn a_stream_cancelled_by_a_shutdown_ends_with_a_status() {
     assert_eq!(messages.len(), 1);
     assert!(trailers.contains("grpc-status:14\r\n"), "{trailers}");
 }
+
+#[tokio::test]
+async fn http1_has_the_usual_limit_for_entries_of_metadata() {
+    let (server, _) = serve().await;
+    for (entries, refusal) in [(128, None), (129, Some("8"))] {
+        // `x-grpc-web` is the first entry.
+        let request = (1..entries).fold(post("Echo", "application/grpc-web"), |it, n| {
+            it.header(format!("k{n}"), "v")
+        });
+        let response = send(&server, request.body(framed(b"").into()).unwrap()).await;
+        assert_eq!(response.status(), 200);
+        let status = response.headers().get("grpc-status");
+        assert_eq!(status.map(|it| it.to_str().unwrap()), refusal);
+    }
+}

@@ -1,5 +1,7 @@
 //! [`Encoding`]: compression of messages, with a limit for the decompressed size.
 
+#[cfg(feature = "compression")]
+use super::inflate::Inflater;
 use crate::status::{Result, Status};
 
 /// Choice of the sender for the next message.
@@ -128,8 +130,18 @@ pub(crate) fn listed(names: &[u8], ours: &[Encoding]) -> impl Iterator<Item = En
     ours.iter().copied().filter(|encoding| {
         names
             .split(|byte| *byte == b',')
-            .any(|name| name.trim_ascii() == encoding.name().as_bytes())
+            .filter_map(accepted_name)
+            .any(|name| name.eq_ignore_ascii_case(encoding.name().as_bytes()))
     })
+}
+
+/// Returns the name in an entry such as `gzip;q=0.5`, unless its weight is zero (RFC 9110, section 12.4.2).
+fn accepted_name(entry: &[u8]) -> Option<&[u8]> {
+    let mut parts = entry.split(|byte| *byte == b';');
+    let name = parts.next()?.trim_ascii();
+    parts
+        .all(|weight| weight.iter().any(|digit| matches!(digit, b'1'..=b'9')))
+        .then_some(name)
 }
 
 /// Minimum size of messages that are compressed. Smaller messages hardly shrink.
@@ -137,23 +149,18 @@ pub(crate) const MIN_COMPRESSED_BYTES: usize = 128;
 
 #[cfg(feature = "compression")]
 mod codecs {
-    use std::io::{Error, Read, Result, Write};
+    use std::io::{Read, Result, Write};
 
     use flate2::{
         Compression,
-        bufread::{GzDecoder, ZlibDecoder},
         write::{GzEncoder, ZlibEncoder},
     };
 
-    use super::Encoding;
+    use super::{Encoding, Inflater};
 
     /// Base-2 logarithm of the maximum window size of a `zstd` message. 8 MiB is the size that [RFC
     /// 8878](https://www.rfc-editor.org/rfc/rfc8878#section-3.1.1.1.2) recommends every decoder to support.
     const MAX_WINDOW_LOG: u32 = 23;
-
-    /// Maximum number of members in a `gzip` message. An empty member has only 20 bytes, but takes as much time as thousands of bytes of
-    /// data.
-    const MAX_MEMBERS: usize = 256;
 
     pub(crate) fn compress(encoding: Encoding, message: &[u8]) -> Result<Vec<u8>> {
         match encoding {
@@ -177,34 +184,17 @@ mod codecs {
         message: &[u8],
         limit_bytes: usize,
     ) -> Result<Vec<u8>> {
-        let mut whole = Vec::new();
-        let most = limit_bytes as u64 + 1;
+        let most = limit_bytes.saturating_add(1);
         match encoding {
-            Encoding::Gzip => {
-                let mut rest = message;
-                for _ in 0..MAX_MEMBERS {
-                    let missing = most - whole.len() as u64;
-                    let mut member = GzDecoder::new(rest);
-                    (&mut member).take(missing).read_to_end(&mut whole)?;
-                    rest = member.into_inner();
-                    if rest.is_empty() || whole.len() as u64 == most {
-                        return Ok(whole);
-                    }
-                }
-                Err(Error::other(format!(
-                    "it has more than {MAX_MEMBERS} members"
-                )))
-            }
-            Encoding::Deflate => {
-                ZlibDecoder::new(message)
-                    .take(most)
-                    .read_to_end(&mut whole)?;
-                Ok(whole)
-            }
+            // Some senders set the flag of an empty message without running their encoder.
+            _ if message.is_empty() => Ok(Vec::new()),
+            Encoding::Gzip => Inflater::new(message, most).gzip(),
+            Encoding::Deflate => Inflater::new(message, most).zlib(),
             Encoding::Zstd => {
+                let mut whole = Vec::new();
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(message)?;
                 decoder.window_log_max(MAX_WINDOW_LOG)?;
-                decoder.take(most).read_to_end(&mut whole)?;
+                decoder.take(most as u64).read_to_end(&mut whole)?;
                 Ok(whole)
             }
         }
@@ -291,7 +281,17 @@ mod tests {
         let header = b"identity, gzip ,zstd";
         assert!(listed(header, Encoding::ALL).eq([Encoding::Zstd, Encoding::Gzip]));
         assert!(listed(header, &[Encoding::Gzip]).eq([Encoding::Gzip]));
+        assert!(listed(b"GZip ;q=0.5, zstd;q=0.0", Encoding::ALL).eq([Encoding::Gzip]));
         assert_eq!(listed(b"identity", Encoding::ALL).next(), None);
         assert_eq!(names(Encoding::ALL), "identity,zstd,gzip,deflate");
+    }
+
+    #[test]
+    fn a_message_may_be_empty_but_has_nothing_after_its_end() {
+        for encoding in Encoding::ALL {
+            assert_eq!(encoding.decompress(b"", 9, "/a/B").unwrap(), b"");
+            let longer = [encoding.compress(b"a").unwrap(), b"the rest".into()].concat();
+            encoding.decompress(&longer, 9, "/a/B").unwrap_err();
+        }
     }
 }

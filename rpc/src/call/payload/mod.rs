@@ -8,6 +8,8 @@ mod decoded;
 mod encode;
 mod encoded;
 pub(crate) mod encoding;
+#[cfg(feature = "compression")]
+mod inflate;
 mod io;
 mod resume;
 mod streaming;

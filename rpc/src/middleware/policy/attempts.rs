@@ -33,11 +33,12 @@ pub(super) struct Repeated {
 
 impl Dispatch for Repeated {
     async fn dispatch(&self, request: Request) -> Result<Response> {
+        // Clients of tonic and relays know only the path of a method, so any of their calls may return a stream.
         if self.rules.policy.max_attempts.is_none()
-            || !request
+            || request
                 .method
                 .descriptor()
-                .is_some_and(|it| it.shape.server_streams())
+                .is_some_and(|it| !it.shape.server_streams())
         {
             return self.rules.call(&self.inner, request, None).await;
         }
@@ -237,7 +238,7 @@ impl<'a, D: Dispatch> Attempts<'a, D> {
         mut request: Request,
     ) -> impl Future<Output = Result<Response>> + use<'a, D> {
         if self.made > 0 {
-            request.metadata.set_previous_attempts(self.made);
+            request.set_previous_attempts(self.made);
         }
         self.made += 1;
         let opened = self.opened;

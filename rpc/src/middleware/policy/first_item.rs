@@ -40,7 +40,7 @@ pub(super) async fn respond_early(
 
 /// Notifies `opened`, and waits for the first item of a response. Its error is that of the attempt.
 pub(super) async fn first_item(opened: &Notify, mut response: Response) -> Result<Response> {
-    if !response.metadata.is_empty() {
+    if !response.metadata.is_empty() || !response.body.is_stream() {
         return Ok(response);
     }
     opened.notify_one();

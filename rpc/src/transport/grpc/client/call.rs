@@ -19,7 +19,7 @@ use http::{
     header::{CONTENT_TYPE, TE},
     uri::{Authority, PathAndQuery, Scheme},
 };
-use http_body::Body as HttpBody;
+use http_body::{Body as HttpBody, Frame};
 use tokio::time::{self, Instant};
 
 use super::confirm::Probe;
@@ -40,7 +40,7 @@ use crate::{
                 priority_name,
             },
             is_one_message,
-            status::{self, CallContext},
+            status::{self, CallContext, Sent},
             timeout::{self, CallDeadline},
         },
     },
@@ -270,7 +270,7 @@ impl PendingCall {
         // The head is read before this function returns, so that the future is small.
         let ended = match self.read_head(response, guard) {
             Ok(Rest::One(mut one)) => return poll_fn(move |cx| one.poll(cx)).left_future(),
-            Ok(Rest::Page(status)) => status.map(Err).left_future(),
+            Ok(Rest::Unusual(response)) => response.left_future(),
             Ok(Rest::Nothing(response)) => ready(Ok(response)).right_future(),
             Err(status) => ready(Err(status)).right_future(),
         };
@@ -284,22 +284,62 @@ impl PendingCall {
         G: Send + Unpin + 'static,
     {
         let (parts, mut body) = response.into_parts();
-        if let Some(end) = status::read(&parts.headers) {
-            // The response consists of headers only ("Trailers-Only" in the gRPC specification).
-            let trailers = end.map_err(|status| self.path().ended_with(status.unconfirmed()))?;
-            return Ok(Rest::Nothing(Response::new(
-                Body::empty().with_trailers(trailers),
-            )));
+        let Some(end) = status::read(&parts.headers) else {
+            return self.read_body(&parts, None, body, guard);
+        };
+        // A proxy may add a gRPC status to its error page.
+        let is_page = parts.status != StatusCode::OK || !is_grpc(parts.headers.get(CONTENT_TYPE));
+        if body.is_end_stream() || is_page && end.is_err() {
+            return self.trailers_only(end).map(Rest::Nothing);
         }
+        // The status counts only if nothing follows it. Only reading shows that, because `is_end_stream` is a hint, and because
+        // some proxies end the stream with an empty frame.
+        Ok(Rest::Unusual(Box::pin(async move {
+            let first = match time::timeout(MAX_PAGE_TIME, next_frame(&mut body)).await {
+                Ok(Some(Ok(frame))) => Some(frame),
+                Ok(Some(Err(error))) if end.is_ok() => {
+                    return Err(status::of_error(error, self.path(), Sent::Maybe).with_accepted());
+                }
+                Ok(_) => return self.trailers_only(end),
+                // The server may wait for requests, which the caller sends once it has the response.
+                Err(_) => None,
+            };
+            match self.read_body(&parts, first, body, guard)? {
+                Rest::Nothing(response) => Ok(response),
+                Rest::One(mut one) => poll_fn(|cx| one.poll(cx)).await,
+                Rest::Unusual(response) => response.await,
+            }
+        })))
+    }
+
+    /// Converts a response that consists of headers ("Trailers-Only" in the gRPC specification).
+    fn trailers_only(&self, end: Result<Metadata>) -> Result<Response> {
+        let trailers = end.map_err(|status| self.path().ended_with(status.unconfirmed()))?;
+        Ok(Response::new(Body::empty().with_trailers(trailers)))
+    }
+
+    /// Begins to read a response whose status is in its trailers. The frame `first` was already taken from `body`.
+    fn read_body<B, G>(
+        self,
+        parts: &http::response::Parts,
+        first: Option<Frame<Bytes>>,
+        mut body: B,
+        guard: G,
+    ) -> Result<Rest<B, G>>
+    where
+        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn StdError + Send + Sync>>,
+        G: Send + Unpin + 'static,
+    {
         if parts.status != StatusCode::OK {
             let code = parts.status;
-            return Ok(Rest::Page(Box::pin(async move {
+            return Ok(Rest::Unusual(Box::pin(async move {
                 let status = trailing_status(body).await;
                 drop(guard);
-                status.map_or_else(
+                Err(status.map_or_else(
                     || status::of_http(code),
                     |status| self.path().ended_with(status),
-                )
+                ))
             })));
         }
         let encoding = self.check_head(&parts.headers)?;
@@ -313,6 +353,7 @@ impl PendingCall {
             .descriptor()
             .is_some_and(|method| !method.shape.server_streams());
         if single
+            && first.is_none()
             && self.compression.is_none()
             && let Some((mut message, trailers)) =
                 body.take_with_trailers(|chunk| is_one_message(chunk, self.limit_bytes))
@@ -325,6 +366,9 @@ impl PendingCall {
         }
         let mut inbound = Inbound::new(body, self.method, encoding, self.limit_bytes);
         inbound.set_compression(self.compression);
+        if let Some(frame) = first {
+            inbound.push(frame);
+        }
         let mut responses = Responses::new(inbound, self.deadline, guard);
         if single {
             return Ok(Rest::One(Box::new(One {
@@ -341,7 +385,7 @@ impl PendingCall {
     /// Returns the encoding of the messages in the response.
     ///
     /// # Errors
-    /// Returns an error if the content type is not gRPC, or if the client does not accept the encoding.
+    /// Returns an error if the content type is not gRPC with protobuf, or if the client does not accept the encoding.
     fn check_head(&self, block: &HeaderMap) -> Result<Option<Encoding>> {
         let content_type = headers::find(block, &CONTENT_TYPE);
         if !is_grpc(content_type) {
@@ -351,6 +395,13 @@ impl PendingCall {
                 content_type
                     .map(|value| String::from_utf8_lossy(value.as_bytes()))
                     .unwrap_or_default()
+            )));
+        }
+        if let Some(codec) = content_type.and_then(headers::other_codec) {
+            return Err(Status::internal(format!(
+                "{}: the response has the codec {:?}, but the client reads only protobuf",
+                self.path(),
+                String::from_utf8_lossy(codec)
             )));
         }
         match headers::find(block, &GRPC_ENCODING).map(HeaderValue::as_bytes) {
@@ -364,6 +415,22 @@ impl PendingCall {
                     encoding::names(&self.options.accept)
                 ))),
             },
+        }
+    }
+}
+
+/// Returns the next frame that is not empty.
+async fn next_frame<B>(
+    body: &mut B,
+) -> Option<Result<Frame<Bytes>, Box<dyn StdError + Send + Sync>>>
+where
+    B: HttpBody<Data = Bytes> + Unpin,
+    B::Error: Into<Box<dyn StdError + Send + Sync>>,
+{
+    loop {
+        match poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await? {
+            Ok(frame) if frame.data_ref().is_some_and(Bytes::is_empty) => {}
+            frame => return Some(frame.map_err(Into::into)),
         }
     }
 }
@@ -390,15 +457,15 @@ where
 /// Maximum size of the body that is read to find the trailers after it.
 const MAX_PAGE_BYTES: usize = 64 * 1024;
 
-/// Time limit for reading the body to find the trailers after it.
+/// Time limit for reading the body to find the trailers after it, or to find that it is empty.
 const MAX_PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// The part of a response that is read after its head, before the caller receives the response.
 enum Rest<B, G> {
     Nothing(Response),
     One(Box<One<B, G>>),
-    /// The body of an HTTP error, which may be followed by a status.
-    Page(BoxFuture<'static, Status>),
+    /// The body of an HTTP error, which may be followed by a status, or the frame after headers with a status.
+    Unusual(BoxFuture<'static, Result<Response>>),
 }
 
 /// Reads the response of a method that returns a single message.
@@ -491,5 +558,85 @@ mod tests {
             .await
             .unwrap_err();
         assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
+    }
+
+    /// A body that does not announce its end. `None` is a pause that lasts forever.
+    struct Frames(std::vec::IntoIter<Option<Frame<Bytes>>>);
+
+    impl ReceivedBody for Frames {}
+
+    impl HttpBody for Frames {
+        type Data = Bytes;
+        type Error = Status;
+
+        fn poll_frame(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<Result<Frame<Bytes>>>> {
+            match self.0.as_slice() {
+                [None, ..] => Poll::Pending,
+                _ => Poll::Ready(self.0.next().flatten().map(Ok)),
+            }
+        }
+    }
+
+    async fn respond(
+        content_type: &str,
+        code: u16,
+        frames: Vec<Option<Frame<Bytes>>>,
+    ) -> Result<Response> {
+        let head = http::Response::builder()
+            .header(CONTENT_TYPE, content_type)
+            .header("grpc-status", code);
+        pending(None)
+            .decode_response(head.body(Frames(frames.into_iter())).unwrap(), ())
+            .await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_status_in_the_headers_counts_only_if_nothing_follows() {
+        const GRPC: &str = "application/grpc";
+        let data = |bytes| Some(Frame::data(Bytes::from_static(bytes)));
+        let row = || data(b"\0\0\0\0\x03row");
+        let end = |code: u16| {
+            Some(Frame::trailers(HeaderMap::from_iter([(
+                headers::GRPC_STATUS,
+                code.into(),
+            )])))
+        };
+        for (content_type, code, frames, expected) in [
+            (GRPC, 0, vec![row(), end(9)], (1, Code::FailedPrecondition)),
+            (GRPC, 5, vec![row(), row(), end(0)], (2, Code::Ok)),
+            (GRPC, 5, vec![end(9)], (0, Code::FailedPrecondition)),
+            (GRPC, 0, vec![row()], (1, Code::Internal)),
+            (GRPC, 5, vec![data(b"")], (0, Code::NotFound)),
+            (GRPC, 0, vec![], (0, Code::Ok)),
+            ("text/html", 5, vec![data(b"<p>")], (0, Code::NotFound)),
+            ("text/html", 0, vec![data(b"<p>")], (0, Code::Unknown)),
+            (
+                "application/grpc+proto ;a=b",
+                0,
+                vec![row(), end(0)],
+                (1, Code::Ok),
+            ),
+            (
+                "application/grpc+json",
+                0,
+                vec![row(), end(0)],
+                (0, Code::Internal),
+            ),
+        ] {
+            let (case, mut rows) = (format!("{content_type} {code} {frames:?}"), 0);
+            let read = async {
+                let mut body = respond(content_type, code, frames).await?.body;
+                while body.next().await.transpose()?.is_some() {
+                    rows += 1;
+                }
+                Ok(Code::Ok)
+            };
+            let code = read.await.unwrap_or_else(|status: Status| status.code());
+            assert_eq!((rows, code), expected, "{case}");
+        }
+        assert!(respond(GRPC, 0, vec![None]).await.unwrap().body.is_stream());
     }
 }

@@ -201,7 +201,19 @@ pub(crate) fn encodings(accepted: &[Encoding]) -> Option<HeaderValue> {
 pub(crate) fn is_grpc(content_type: Option<&HeaderValue>) -> bool {
     content_type
         .and_then(|value| value.as_bytes().strip_prefix(b"application/grpc"))
-        .is_some_and(|rest| matches!(rest, [] | [b'+' | b';', ..]))
+        .is_some_and(|rest| matches!(rest, [b'+', ..]) || is_end_of_type(rest))
+}
+
+/// Returns whether the rest of a content type has only parameters, which may follow white space (RFC 9110, section 5.6.6).
+pub(crate) fn is_end_of_type(rest: &[u8]) -> bool {
+    matches!(rest.trim_ascii_start(), [] | [b';', ..])
+}
+
+/// Returns the codec in a content type of gRPC, unless it is protobuf.
+pub(crate) fn other_codec(content_type: &HeaderValue) -> Option<&[u8]> {
+    let rest = content_type.as_bytes().strip_prefix(b"application/grpc+")?;
+    let codec = rest.split(|byte| *byte == b';').next()?.trim_ascii();
+    (!codec.eq_ignore_ascii_case(b"proto")).then_some(codec)
 }
 
 /// Returns the name of a priority in the `blixard-priority` header.

@@ -123,6 +123,14 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         self.single = single;
     }
 
+    /// Adds a frame that was taken from the body, after the messages of earlier frames were read.
+    pub(crate) fn push(&mut self, frame: http_body::Frame<Bytes>) {
+        match frame.into_data() {
+            Ok(chunk) => self.deframer.push(chunk),
+            Err(frame) => self.trailers = frame.into_trailers().unwrap_or_default(),
+        }
+    }
+
     /// Returns the next message, or `None` at the end of the body.
     pub(crate) fn poll_message(
         &mut self,
@@ -141,14 +149,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
                 return Poll::Ready(None);
             };
             match ready!(Pin::new(&mut *body).poll_frame(cx)) {
-                Some(Ok(frame)) => match frame.into_data() {
-                    Ok(chunk) => self.deframer.push(chunk),
-                    Err(frame) => {
-                        if let Ok(trailers) = frame.into_trailers() {
-                            self.trailers = trailers;
-                        }
-                    }
-                },
+                Some(Ok(frame)) => self.push(frame),
                 Some(Err(error)) => return self.fail(BodyError::Body(error)),
                 None if self.deframer.is_empty() => {
                     self.has_stopped = !body.is_end_stream();
@@ -229,7 +230,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         }
         (self.body, self.charge) = (None, None);
         let received = std::mem::take(received);
-        let message = match self.encoding.filter(|_| !received.is_empty()) {
+        let message = match self.encoding {
             Some(encoding) => encoding.decompress(
                 &received,
                 encoded_limit_bytes(self.limit_bytes),
@@ -483,7 +484,8 @@ where
             BodyError::Cut => Status::internal(format!(
                 "{call}: the responses end in the middle of a message"
             )),
-            BodyError::Body(error) => status::of_error(error, call, Sent::Maybe),
+            // A server that has begun its response has seen the call, whatever its reset says.
+            BodyError::Body(error) => status::of_error(error, call, Sent::Maybe).with_accepted(),
         });
         // The status that the server has sent takes precedence over errors of the body.
         match (status::read(&trailers), end) {

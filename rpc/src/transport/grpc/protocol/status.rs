@@ -71,7 +71,14 @@ pub(crate) fn write_within(status: &Status, sizes: SizeLimits, block: &mut Heade
     block.insert(GRPC_STATUS, HeaderValue::from(status.code().number()));
     let message = cut(status.message(), sizes);
     if !message.is_empty() {
-        let encoded: String = percent_encode(&message).collect();
+        let mut encoded: String = percent_encode(&message).collect();
+        // A value with a space at either end is malformed (RFC 9113, section 8.2.1).
+        if encoded.ends_with(' ') {
+            encoded.replace_range(encoded.len() - 1.., "%20");
+        }
+        if encoded.starts_with(' ') {
+            encoded.replace_range(..1, "%20");
+        }
         if let Ok(value) = HeaderValue::from_maybe_shared(Bytes::from(encoded)) {
             block.insert(GRPC_MESSAGE, value);
         }
@@ -141,8 +148,15 @@ pub(crate) fn read(block: &HeaderMap) -> Option<Result<Metadata>> {
     if block.len() == 1 && code == "0" {
         return Some(Ok(Metadata::new()));
     }
+    // A proxy may have added its own status. Success must not hide an error.
+    let code = block
+        .get_all(GRPC_STATUS)
+        .iter()
+        .find(|it| *it != "0")
+        .unwrap_or(code);
     let code = std::str::from_utf8(code.as_bytes())
         .ok()
+        .filter(|text| !text.starts_with('+'))
         .and_then(|text| text.parse().ok())
         .map_or(Code::Unknown, Code::from_number);
     let metadata = match headers::read(block) {
@@ -551,5 +565,20 @@ mod tests {
             assert_eq!(status.code(), code, "{http}");
             assert!(status.was_accepted(), "{http}");
         }
+    }
+
+    #[test]
+    fn a_status_has_no_outer_spaces_and_no_sign() {
+        let mut block = HeaderMap::new();
+        write(&Status::aborted(" a b "), &mut block);
+        assert_eq!(block[GRPC_MESSAGE], "%20a b%20");
+        block.insert(GRPC_STATUS, HeaderValue::from_static("+0"));
+        assert_eq!(read(&block).unwrap().unwrap_err().code(), Code::Unknown);
+    }
+
+    #[test]
+    fn a_second_status_is_not_hidden_by_success() {
+        let block = HeaderMap::from_iter([0, 5].map(|code| (GRPC_STATUS, code.into())));
+        assert_eq!(read(&block).unwrap().unwrap_err().code(), Code::NotFound);
     }
 }

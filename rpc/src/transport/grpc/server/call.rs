@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, future::lazy};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, StatusCode, Uri,
-    header::{ACCEPT, ALLOW, CONTENT_TYPE},
+    header::{ACCEPT, ALLOW, CONTENT_TYPE, USER_AGENT},
     uri::PathAndQuery,
 };
 use http_body::Body as HttpBody;
@@ -235,7 +235,12 @@ where
     ));
     request.compression = (encoding.or(responses).is_some() || !accepted.is_empty())
         .then(|| Arc::new(Compression::received(encoding, accepted)));
+    let may_stream = request
+        .method
+        .descriptor()
+        .is_none_or(|it| it.shape.server_streams());
     let reply = Reply {
+        fails_early: may_stream && is_official_client(&parts.headers),
         sizes: request.sizes,
         method: request.method.clone(),
         deadline: request.deadline,
@@ -270,6 +275,8 @@ where
 
 /// The properties of a call that its response depends on.
 pub(super) struct Reply<'a> {
+    /// Whether a stream that fails at once is answered without initial headers.
+    fails_early: bool,
     sizes: SizeLimits,
     method: Method,
     deadline: Option<Instant>,
@@ -284,6 +291,14 @@ impl Reply<'_> {
         self.encoding = self
             .encoding
             .or_else(|| self.compression.as_ref()?.response_encoding());
+        let answered = match answered {
+            Ok(Response { metadata, body }) if self.fails_early && metadata.is_empty() => {
+                catch_unwind(AssertUnwindSafe(|| body.unless_failed(|_| true)))
+                    .unwrap_or_else(|_| Err(panicked()))
+                    .map(Response::new)
+            }
+            answered => answered,
+        };
         let mut response = match answered {
             Ok(Response { metadata, body }) => {
                 let body = Outbound::new(body, self.method, self.encoding, Side::Server)
@@ -307,6 +322,16 @@ impl Reply<'_> {
         }
         response
     }
+}
+
+/// Returns whether the caller uses a library of the gRPC project. These libraries retry no call that has received initial headers
+/// (gRFC A6). Clients in Rust need those headers, because they tell an error of the call from an error of its stream.
+fn is_official_client(block: &HeaderMap) -> bool {
+    let agent = headers::find(block, &USER_AGENT).and_then(|it| it.to_str().ok());
+    agent.is_some_and(|it| {
+        it.split(' ')
+            .any(|product| product.starts_with("grpc-") && !product.starts_with("grpc-rust"))
+    })
 }
 
 /// Returns whether the server declares a method as critical. The priority in a client's headers does not count.
@@ -493,22 +518,19 @@ fn content_type(method: &HttpMethod, block: &HeaderMap) -> ContentType {
         ACCEPT,
         headers::CONTENT_TYPE,
     );
-    let value = headers::find(block, &CONTENT_TYPE).map(HeaderValue::as_bytes);
-    let Some(rest) = value.and_then(|value| value.strip_prefix(b"application/grpc")) else {
+    let value = headers::find(block, &CONTENT_TYPE);
+    if !value.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
         return not_grpc;
-    };
+    }
     if method != HttpMethod::POST {
         let post = HeaderValue::from_static("POST");
         return ContentType::NotGrpc(StatusCode::METHOD_NOT_ALLOWED, ALLOW, post);
     }
-    match rest {
-        [] | [b';', ..] => ContentType::Grpc,
-        [b'+', codec @ ..] => match codec.split(|byte| *byte == b';').next() {
-            Some(b"proto") => ContentType::Grpc,
-            codec => ContentType::OtherCodec(shortened(codec.unwrap_or_default())),
-        },
+    match value.and_then(headers::other_codec) {
+        Some(codec) => ContentType::OtherCodec(shortened(codec)),
+        None if headers::is_grpc(value) => ContentType::Grpc,
         // A different content type with the same beginning, such as gRPC-Web.
-        _ => not_grpc,
+        None => not_grpc,
     }
 }
 

@@ -89,6 +89,8 @@ where
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
+        // As over HTTP/2, twice the limit leaves room for the headers that are not metadata.
+        .max_headers(2 * shared.router.size_limits().metadata_entries())
         .max_buf_size(8 * shared.router.size_limits().metadata_bytes());
     let mut http1 = pin!(builder.serve_connection(TokioIo::new(io), service));
     let mut shutdown = connection.shutdown(Duration::ZERO);

@@ -56,7 +56,16 @@ impl Origins {
     /// Allows pages of the given origins, with cookies. An origin consists of a scheme, a host, and a port if it is not the default port.
     /// It has no path.
     pub fn only<O: Into<String>>(origins: impl IntoIterator<Item = O>) -> Self {
-        let normalize = |origin: String| origin.trim_end_matches('/').to_ascii_lowercase();
+        let normalize = |origin: String| {
+            let origin = origin.trim_end_matches('/').to_ascii_lowercase();
+            // Browsers leave the default port out.
+            let port = if origin.starts_with("https:") {
+                ":443"
+            } else {
+                ":80"
+            };
+            origin.strip_suffix(port).unwrap_or(&origin).to_owned()
+        };
         let origins = origins.into_iter().map(Into::into);
         Self(Allowed::Only(origins.map(normalize).collect()))
     }
@@ -243,7 +252,8 @@ fn join_cookies(block: &mut HeaderMap) {
 
 /// Returns `None` if the content type is not gRPC-Web, and otherwise whether it is the text format and whether it is JSON.
 fn format(content_type: Option<&HeaderValue>) -> Option<(bool, bool)> {
-    let rest = content_type?.as_bytes().strip_prefix(PREFIX)?;
+    let name = content_type?.as_bytes().to_ascii_lowercase();
+    let rest = name.strip_prefix(PREFIX)?;
     let (text, rest) = match rest.strip_prefix(b"-text") {
         Some(rest) => (true, rest),
         None => (false, rest),
@@ -252,7 +262,7 @@ fn format(content_type: Option<&HeaderValue>) -> Option<(bool, bool)> {
     let rest = json
         .or_else(|| rest.strip_prefix(b"+proto"))
         .unwrap_or(rest);
-    matches!(rest, [] | [b';', ..]).then_some((text, json.is_some()))
+    headers::is_end_of_type(rest).then_some((text, json.is_some()))
 }
 
 fn bare(status: StatusCode) -> Response<()> {
@@ -571,5 +581,14 @@ mod tests {
                 assert!(Origins::any().allows_get(&parts));
             }
         }
+    }
+
+    #[test]
+    fn equivalent_origins_and_content_types_are_accepted() {
+        let origins = Origins::only(["https://a.example:443", "http://b.example:443"]);
+        let is_granted = |it| origins.grant(HeaderValue::from_static(it)).is_some();
+        assert!(is_granted("https://a.example") && !is_granted("http://b.example"));
+        let name = HeaderValue::from_static("Application/gRPC-Web-Text ; charset=utf-8");
+        assert_eq!(format(Some(&name)), Some((true, false)));
     }
 }

@@ -16,13 +16,13 @@ use crate::{
 };
 
 /// Returns the JSON of an error.
-pub(super) fn to_json(status: &Status) -> Value {
+pub(super) fn to_json(status: &Status, sizes: SizeLimits) -> Value {
     let code = match status.code() {
         Code::Cancelled => "canceled".to_owned(),
         Code::Ok => "unknown".to_owned(),
         code => code.name().to_ascii_lowercase(),
     };
-    let mut error = json!({ "code": code, "message": cut(status.message(), SizeLimits::new()) });
+    let mut error = json!({ "code": code, "message": cut(status.message(), sizes) });
     if !status.details().is_empty() {
         let details = status.details().iter();
         error["details"] = details
@@ -40,7 +40,7 @@ pub(super) fn end_of_stream(
 ) -> Value {
     let mut end = json!({});
     if let Some(status) = error {
-        end["error"] = to_json(status);
+        end["error"] = to_json(status, sizes);
     }
     let trailers = as_headers(trailers, sizes);
     for name in trailers.keys() {

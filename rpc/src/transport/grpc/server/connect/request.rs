@@ -44,7 +44,9 @@ pub(super) fn translate(block: &mut HeaderMap, format: Format) -> Result<()> {
         ));
     }
     if let Some(encoding) = block.remove(format.content_encoding()) {
-        block.insert(GRPC_ENCODING, encoding);
+        // Unlike the encodings of gRPC, those of HTTP ignore case (RFC 9110, section 8.4.1).
+        let lower = encoding.as_bytes().to_ascii_lowercase().try_into();
+        block.insert(GRPC_ENCODING, lower.unwrap_or(encoding));
     }
     if let Some(value) = block.remove("connect-timeout-ms") {
         let digits = value

@@ -98,7 +98,7 @@ impl ConnectBody {
         sizes: SizeLimits,
     ) -> http::Response<Self> {
         if !format.is_stream {
-            let mut response = Self::error(http_status(status.code()), status);
+            let mut response = Self::error_within(http_status(status.code()), status, sizes);
             put_trailers(status.metadata(), sizes, response.headers_mut());
             return response;
         }
@@ -113,8 +113,16 @@ impl ConnectBody {
 
     /// Returns an HTTP error with the status as JSON.
     pub(super) fn error(http_status: StatusCode, status: &Status) -> http::Response<Self> {
+        Self::error_within(http_status, status, SizeLimits::new())
+    }
+
+    fn error_within(
+        http_status: StatusCode,
+        status: &Status,
+        sizes: SizeLimits,
+    ) -> http::Response<Self> {
         let body = Self {
-            chunk: to_json(status).to_string().into(),
+            chunk: to_json(status, sizes).to_string().into(),
             ..Self::default()
         };
         let mut response = body.with_head(Format::JSON, HeaderMap::new());
