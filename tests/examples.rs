@@ -70,6 +70,19 @@ fn errors() {
     );
 }
 
+#[cfg(feature = "gossip")]
+#[test]
+fn daemon() {
+    check(
+        "daemon",
+        &[
+            r#"birch, by a call: ["early"]"#,
+            r#"ash, by gossip: ["early", "late"]"#,
+            "a remote peer: PERMISSION_DENIED",
+        ],
+    );
+}
+
 #[test]
 fn fleet() {
     check(

@@ -59,7 +59,8 @@ pub fn run() -> ExitCode {
         .map_err(|error| Error::failed(format!("cannot start: {error}")));
     let result = runtime.and_then(|runtime| {
         let result = runtime.block_on(cli.command.run(output));
-        runtime.shutdown_background();
+        // The workers drop their tasks, and so kill a child that has not answered. A name lookup may block for much longer.
+        runtime.shutdown_timeout(std::time::Duration::from_millis(250));
         result
     });
     match result {

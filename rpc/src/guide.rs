@@ -50,6 +50,9 @@ pub mod groups {}
 #[doc = include_str!("../docs/guide/grpc.md")]
 pub mod grpc {}
 
+#[doc = include_str!("../docs/guide/local.md")]
+pub mod local {}
+
 #[doc = include_str!("../docs/guide/languages.md")]
 pub mod languages {}
 

@@ -99,7 +99,7 @@
 //! |---|---|
 //! | `iroh` (default) | calls over iroh |
 //! | `relay-fallback` (default) | uses the relay while UDP is throttled |
-//! | `grpc` | calls over gRPC |
+//! | `grpc` | calls over gRPC, also on [local sockets, to child processes and over byte streams](guide::local) |
 //! | `grpc-tls` | TLS and mutual TLS for gRPC servers and clients |
 //! | `compression`, `grpc-compression` | gzip and zstd; the second feature also enables `grpc` |
 //! | `grpc-web` | gRPC-Web, for calls from browsers |

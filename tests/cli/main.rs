@@ -14,6 +14,7 @@ mod forwarding;
 mod grpcurl;
 mod guide;
 mod inspect;
+mod local;
 #[allow(dead_code, reason = "these tests have their own server")]
 #[path = "../foreign/program.rs"]
 mod program;

@@ -16,7 +16,7 @@ use crate::{
     stack::Stack,
     stacks::{
         IrohHeaders, IrohInline, IrohStreams, IrohTasks, Irpc, OursGrpc, OursIroh, OursMemory,
-        Pair, Served, Tarpc, Tls, Tonic, bare_h2,
+        Pair, Served, Tarpc, Tls, Tonic, Unix, bare_h2,
     },
     work::{self, Kind, Round, Work},
 };
@@ -129,6 +129,15 @@ pub(crate) const STACKS: &[Entry] = &[
         streams: false,
         ..entry::<Tls>("tls", "raw TLS, coalesced, answered inline")
     },
+    named(separable::<Unix<Served<true, false>>>(
+        "served-unix",
+        "blixard-rpc, Unix socket",
+    )),
+    named(separable::<Unix<Tonic<false>>>(
+        "tonic-unix",
+        "tonic, Unix socket",
+    )),
+    named(separable::<Unix<Tarpc>>("tarpc-unix", "tarpc, Unix socket")),
     raft::<false>("raft-iroh", "Raft transport over iroh"),
     raft::<true>("raft-grpc", "Raft transport over gRPC with TLS"),
     rival("bare-h2", "bare h2, no gRPC", |_| apart::run(bare_h2())),

@@ -24,7 +24,7 @@ use crate::{
 /// Prints the ticket. The server finds the public key of each caller in the metadata `blixard-peer`.
 #[derive(Args, Debug)]
 #[command(
-    mut_arg("target", |arg| arg.value_name("URL").help("http://, https:// or unix: address of the server, or a saved name")),
+    mut_arg("target", |arg| arg.value_name("URL").help("http://, https://, local: or unix: address of the server, or a saved name")),
     mut_arg("key_file", |arg| arg.help("Keep the secret key in this file, so that the ticket stays valid after a restart")),
     after_help = "Examples:
   blixard expose http://127.0.0.1:50051

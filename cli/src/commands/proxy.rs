@@ -134,7 +134,7 @@ impl Proxy {
         };
         if let Transport::Grpc(channel) = &remote.0
             && let peer = channel.peer()
-            && peer.unix_path().is_none()
+            && !peer.is_local()
             && peer.port() == self.listen.port()
             && (peer.host(), peer.port())
                 .to_socket_addrs()

@@ -17,9 +17,29 @@ pub(crate) enum Address {
 }
 
 impl Address {
+    /// Returns the server that a command line starts. The line has the quotes of a shell, but no shell runs it.
+    pub(super) fn child(line: &str) -> Result<Self> {
+        // A backslash separates folders there.
+        let line = if cfg!(windows) {
+            &line.replace('\\', r"\\")
+        } else {
+            line
+        };
+        let words = shlex::split(line)
+            .ok_or_else(|| Error::usage("the command of --exec has a quote that is not closed"))?;
+        let [program, arguments @ ..] = &words[..] else {
+            return Err(Error::usage(
+                "--exec needs a command, such as 'ssh host ./agent'",
+            ));
+        };
+        let mut command = std::process::Command::new(program);
+        command.args(arguments);
+        Ok(Self::Grpc(GrpcPeer::child(program, command)))
+    }
+
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let text = pasted(text);
-        if text.contains("://") || text.starts_with("unix:") || text.starts_with("dns:") {
+        if has_scheme(text) {
             return text.parse().map(Self::Grpc).map_err(Error::rejected);
         }
         // Mail and chat programs break long lines.
@@ -28,8 +48,8 @@ impl Address {
             .collect::<String>()
             .to_ascii_lowercase();
         joined.parse().map(Self::Iroh).map_err(|_| {
-            // A password must not appear in logs.
-            let text = text.rsplit('@').next().unwrap_or_default();
+            let text = blixard_rpc::status::without_secrets(text);
+            let text = text.trim_start_matches("...@");
             Error::usage(if text.contains(':') {
                 format!("`{text}` has no scheme; write http://{text}, or https://{text} for TLS; a server on iroh needs its ticket")
             } else if joined.starts_with("endpoint") {
@@ -43,6 +63,10 @@ impl Address {
             })
         })
     }
+}
+
+pub(super) fn has_scheme(text: &str) -> bool {
+    text.contains("://") || matches!(text.split_once(':'), Some(("unix" | "local" | "dns", _)))
 }
 
 pub(crate) fn parse_key(text: &str) -> Result<EndpointId, &'static str> {

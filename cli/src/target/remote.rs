@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::sizes::SizeArgs;
 use super::{
-    address::Address,
+    address::{Address, has_scheme},
     credentials::{Credentials, read_key},
     saved::Saved,
 };
@@ -29,12 +29,17 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct TargetArgs {
-    /// Ticket, key, http://, https:// or unix: address, or saved name
+    /// Ticket, key, http://, https://, local: or unix: address, or saved name
     #[arg(required = true)]
     pub(crate) target: Option<String>,
+
+    /// Start the target as a command that serves on its standard input and output, such as 'ssh host ./agent'
+    // A flag instead of a scheme, because scripts pass the tickets of strangers as the target.
+    #[arg(long, conflicts_with_all = ["plaintext", "insecure", "cacert", "cert", "servername"], help_heading = "Connection")]
+    exec: bool,
     #[command(flatten)]
     credentials: Credentials,
-    /// Time limit for connecting [default: 5s; calls over iroh wait 20s for a silent host]
+    /// Time limit for connecting [default: 5s, or 30s with --exec; calls over iroh wait 20s for a silent host]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = "Connection")]
     connect_timeout: Option<Duration>,
     /// Time after which the connection to a silent peer is closed [default: 75s]
@@ -71,7 +76,11 @@ pub(crate) struct TargetArgs {
 impl TargetArgs {
     /// Returns the time limit for one step of connecting.
     pub(crate) fn step_timeout(&self) -> Duration {
-        self.connect_timeout.unwrap_or(CONNECT_TIMEOUT)
+        self.connect_timeout.unwrap_or(if self.exec {
+            START_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
+        })
     }
 
     /// Returns the settings of iroh, except for the relays.
@@ -93,18 +102,17 @@ impl TargetArgs {
 
     /// Returns the address, and the credentials of the arguments and of the saved target.
     pub(crate) fn resolve(&self) -> Result<(Address, Credentials)> {
+        let text = self.target.as_deref().unwrap_or_default();
+        if self.exec {
+            return Ok((Address::child(text)?, self.credentials.clone()));
+        }
         let Saved {
             mut target,
             credentials,
-        } = Saved::resolve(self.target.as_deref().unwrap_or_default())?;
+        } = Saved::resolve(text)?;
         let credentials = self.credentials.clone().or(credentials);
         let has_tls = credentials.has_tls() || self.insecure;
-        if (self.plaintext || has_tls)
-            && target.contains(':')
-            && !target.contains("://")
-            && !target.starts_with("unix:")
-            && !target.starts_with("dns:")
-        {
+        if (self.plaintext || has_tls) && target.contains(':') && !has_scheme(&target) {
             target.insert_str(
                 0,
                 if self.plaintext {
@@ -192,6 +200,11 @@ impl TargetArgs {
         // The connector ends an attempt first, because it knows the cause.
         config.connect_timeout += self.connect_timeout.unwrap_or_default();
         config.backoff.longest = MAX_BACKOFF;
+        if self.exec {
+            // A child keeps state, so all calls go to the same one.
+            (config.max_connections, config.idle_timeout) = (1, Duration::MAX);
+            config.connect_timeout += START_TIMEOUT;
+        }
         Pool::with_config(connector, config)
             .without_retries()
             .channel(peer)
@@ -238,7 +251,8 @@ impl Remote {
         error.message = error
             .message
             .replace("ClientTls::mutual", "--cert and --cert-key")
-            .replace("ClientTls::server_name", "--servername");
+            .replace("ClientTls::server_name", "--servername")
+            .replace("`GrpcConnector::connect_timeout`", "--connect-timeout");
         error.message += match (error.code, &self.0) {
             (Some(Code::Unavailable), _) if error.exit == Exit::Unreachable => {
                 " (`blixard doctor` checks each step)"
@@ -267,7 +281,10 @@ pub(crate) fn path_of(connection: &IrohConnection) -> (&'static str, String) {
     let path = paths.iter().min_by_key(|path| !path.is_selected());
     match path.as_ref().map(|path| path.remote_addr()) {
         Some(TransportAddr::Ip(address)) => ("direct", address.to_string()),
-        Some(TransportAddr::Relay(url)) => ("relayed", url.to_string()),
+        Some(TransportAddr::Relay(url)) => (
+            "relayed",
+            blixard_rpc::status::without_secrets(url.as_str()),
+        ),
         _ => ("unknown", String::new()),
     }
 }
@@ -276,6 +293,9 @@ fn congestion(text: &str) -> Result<Congestion, String> {
     let parsed = text.parse();
     parsed.map_err(|status: blixard_rpc::Status| status.message().to_owned())
 }
+
+/// Time for a child to answer. A user may have to type a password for `ssh`.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Longest pause between attempts to connect. A proxy has only one server, and should find it soon after a restart.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);

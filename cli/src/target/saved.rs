@@ -151,6 +151,14 @@ impl Targets {
         let mut table = Table::new();
         table["target"] = value(match Address::parse(&saved.target)? {
             Address::Grpc(peer) => match peer.unix_path() {
+                // The folder of a name depends on the user, and can change with a login.
+                Some(_)
+                    if saved.target.starts_with("local:")
+                        && !saved.target.contains(std::path::is_separator) =>
+                {
+                    saved.target.clone()
+                }
+                Some(_) if cfg!(windows) => peer.to_string(),
                 Some(path) => format!("unix:{}", absolute_text(path)?),
                 None if saved.target.starts_with("dns:") => saved.target.clone(),
                 None => peer.to_string(),

@@ -9,11 +9,12 @@ use crate::call::Peer;
 pub(crate) enum ClientGroup {
     /// All clients at one address. This can be a single host, or a proxy or NAT with many clients behind it.
     Address(IpAddr),
-    /// All clients with the same key, or with the same certificate if the key has another type than Ed25519.
+    /// All clients with the same key, or with the same certificate if the key has another type than Ed25519. On a local socket,
+    /// all processes of one user.
     Identity(Peer),
     /// The connections of one key, or of all unknown keys, to other protocols on the same endpoint.
     OtherProtocol(Option<Peer>),
-    /// All clients without an address and a certificate, such as clients of a Unix socket.
+    /// All clients without an address and a certificate, such as the client on standard input and output.
     Unknown,
 }
 
@@ -25,7 +26,8 @@ impl ClientGroup {
         match peer {
             Peer::Address(address) => Self::Address(network(address.ip())),
             Peer::Key(_) | Peer::Certificate(_) => Self::Identity(peer.clone()),
-            Peer::Memory | Peer::Unknown => Self::Unknown,
+            Peer::Local { user: Some(id), .. } => Self::Identity(Peer::user(*id)),
+            Peer::Memory | Peer::Unknown | Peer::Local { .. } => Self::Unknown,
         }
     }
 }

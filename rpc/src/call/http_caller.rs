@@ -20,6 +20,8 @@ pub struct HttpCaller {
     /// User, group and process of the client of a Unix socket, according to the operating system.
     #[cfg(unix)]
     pub unix_credentials: Option<tokio::net::unix::UCred>,
+    /// Whether the connection is a byte stream that the client cannot open again.
+    pub(crate) is_irreplaceable: bool,
     /// The extensions with which tonic's server would describe the connection. They never change.
     pub(crate) for_tonic: Option<Arc<AssertUnwindSafe<http::Extensions>>>,
 }

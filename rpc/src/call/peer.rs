@@ -16,24 +16,68 @@ pub enum Peer {
     Certificate(Certificate),
     /// The peer has this network address. Its identity is not verified.
     Address(SocketAddr),
-    /// The transport knows nothing about the peer, for example behind a Unix socket.
+    /// The transport knows nothing about the peer, for example on standard input and output.
     Unknown,
+    /// The peer uses a [local socket](crate::guide::local). The operating system has reported these values when the peer connected.
+    #[non_exhaustive]
+    Local {
+        /// Effective user id of the peer, on Unix.
+        user: Option<u32>,
+        /// Id of the process that has connected. The system reuses an id after its process has ended.
+        process: Option<u32>,
+    },
 }
 
 impl Peer {
+    /// Stands for all local processes of the user with this id, in [`Allow`](crate::middleware::Allow) and in
+    /// [`ConnectedPeers`](crate::peers::ConnectedPeers).
+    #[must_use]
+    pub const fn user(id: u32) -> Self {
+        Self::Local {
+            user: Some(id),
+            process: None,
+        }
+    }
+
+    /// Stands for the local process with this id, whatever its user. See [`user`](Self::user).
+    #[must_use]
+    pub const fn process(id: u32) -> Self {
+        Self::Local {
+            user: None,
+            process: Some(id),
+        }
+    }
+
     /// Returns the key of the peer, if the peer has proved that it holds one: on iroh, or with a certificate for an Ed25519 key.
     #[must_use]
     pub fn key(&self) -> Option<&[u8; 32]> {
         match self {
             Self::Key(key) => Some(key),
             Self::Certificate(certificate) => certificate.key(),
-            Self::Memory | Self::Address(_) | Self::Unknown => None,
+            Self::Memory | Self::Address(_) | Self::Unknown | Self::Local { .. } => None,
         }
     }
 
-    /// Returns whether `other` is this peer, or has a certificate for this key.
+    /// Returns whether `other` is this peer, has a certificate for this key, or is a process of this user.
     pub(crate) fn includes(&self, other: &Self) -> bool {
-        self == other || matches!(self, Self::Key(key) if other.key() == Some(key))
+        match (self, other) {
+            (Self::Key(key), _) => other.key() == Some(key),
+            (
+                Self::Local {
+                    user: Some(id),
+                    process: None,
+                },
+                Self::Local { user, .. },
+            ) => *user == Some(*id),
+            (
+                Self::Local {
+                    user: None,
+                    process: Some(id),
+                },
+                Self::Local { process, .. },
+            ) => *process == Some(*id),
+            _ => self == other,
+        }
     }
 
     /// Returns the certificate of the peer, if the peer has proved that it holds one.
@@ -41,7 +85,9 @@ impl Peer {
     pub const fn certificate(&self) -> Option<&Certificate> {
         match self {
             Self::Certificate(certificate) => Some(certificate),
-            Self::Memory | Self::Key(_) | Self::Address(_) | Self::Unknown => None,
+            Self::Memory | Self::Key(_) | Self::Address(_) | Self::Unknown | Self::Local { .. } => {
+                None
+            }
         }
     }
 }
@@ -57,6 +103,12 @@ impl fmt::Display for Peer {
                 .try_for_each(|half| write!(f, "{:032x}", u128::from_be_bytes(*half))),
             Self::Certificate(certificate) => certificate.fmt(f),
             Self::Address(address) => address.fmt(f),
+            Self::Local { user, process } => match (user, process) {
+                (Some(user), Some(process)) => write!(f, "process {process} of user {user}"),
+                (Some(user), None) => write!(f, "user {user}"),
+                (None, Some(process)) => write!(f, "process {process}"),
+                (None, None) => f.write_str("a local process"),
+            },
             Self::Unknown => f.write_str("unknown"),
         }
     }

@@ -59,7 +59,8 @@ where
 pub struct Allow(Vec<Peer>);
 
 impl Allow {
-    /// Permits these peers. A key includes the certificates for that key.
+    /// Permits these peers. A key includes the certificates for that key. [`Peer::user`] and [`Peer::process`] name
+    /// callers on a local socket.
     pub fn peers(peers: impl IntoIterator<Item: Into<Peer>>) -> Self {
         Self(peers.into_iter().map(Into::into).collect())
     }

@@ -134,7 +134,8 @@ impl ConnectedPeers {
     }
 
     /// [Closes](Self::close) the connections of a peer, and refuses further ones with `PERMISSION_DENIED`
-    /// and this reason. An address includes all its ports.
+    /// and this reason. An address includes all its ports. The caller on a local socket includes all processes of its
+    /// user; pass [`Peer::process`] for a single process.
     ///
     /// Revocations are not stored. After a restart, repeat them before the list is served.
     ///
@@ -147,7 +148,7 @@ impl ConnectedPeers {
         );
         // A new connection finds this entry, or is already among the open ones.
         self.write().revoked.insert(peer.clone(), reason.clone());
-        self.end(|it| identity(it) == peer, &reason)
+        self.end(|it| identity(it) == peer || peer.includes(it), &reason)
     }
 
     /// Undoes [`revoke`](Self::revoke), and returns whether the peer was revoked.
@@ -172,9 +173,14 @@ impl ConnectedPeers {
 
     /// Returns the refusal of a revoked peer.
     pub(crate) fn revocation(&self, peer: &Peer) -> Option<Status> {
-        self.read()
-            .revoked
+        let revoked = &self.read().revoked;
+        let of_process = || match peer {
+            Peer::Local { process, .. } => revoked.get(&Peer::process((*process)?)),
+            _ => None,
+        };
+        revoked
             .get(&identity(peer))
+            .or_else(of_process)
             .map(|it| it.clone().with_not_accepted())
     }
 
@@ -371,6 +377,7 @@ fn identity(peer: &Peer) -> Peer {
     match (peer.key(), peer) {
         (Some(key), _) => Peer::Key(*key),
         (None, Peer::Address(address)) => Peer::Address((address.ip().to_canonical(), 0).into()),
+        (None, Peer::Local { user: Some(id), .. }) => Peer::user(*id),
         (None, _) => peer.clone(),
     }
 }

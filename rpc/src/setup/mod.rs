@@ -7,6 +7,8 @@ mod client;
 mod endpoint;
 #[cfg(feature = "iroh")]
 mod key;
+#[cfg(feature = "grpc")]
+mod over_grpc;
 #[cfg(feature = "iroh")]
 mod over_iroh;
 #[cfg(any(feature = "iroh", feature = "grpc"))]

@@ -103,7 +103,7 @@ pub(super) struct OverIroh {
     pub(super) address: Option<String>,
     pub(super) endpoint: Option<Endpoint>,
     pub(super) lookups: Lookups,
-    pub(super) server: Box<dyn FnOnce(Router) -> IrohServer + Send>,
+    pub(super) server: Option<Box<dyn FnOnce(Router) -> IrohServer + Send>>,
 }
 
 impl OverIroh {
@@ -115,7 +115,7 @@ impl OverIroh {
             address: None,
             endpoint: None,
             lookups: Lookups::default(),
-            server: Box::new(IrohServer::new),
+            server: None,
         }
     }
 
@@ -123,6 +123,12 @@ impl OverIroh {
     #[cfg(feature = "grpc")]
     pub(super) const fn is_on_all_addresses(&self) -> bool {
         self.address.is_none() && self.endpoint.is_none()
+    }
+
+    /// Returns whether the program has changed any of these settings.
+    #[cfg(feature = "grpc")]
+    pub(super) const fn is_configured(&self) -> bool {
+        !matches!(self, Self { identity: Identity::New, reach: None, network: None, address: None, endpoint: None, server: None, lookups } if lookups.is_empty())
     }
 
     /// Opens the sockets, and passes them to the runner.
@@ -135,7 +141,8 @@ impl OverIroh {
             .identity
             .iter()
             .for_each(|it| it.set(&opened.key.to_string()[..20]));
-        Ok((runner.iroh_on(port, network, self.server), opened))
+        let server = self.server.unwrap_or_else(|| Box::new(IrohServer::new));
+        Ok((runner.iroh_on(port, network, server), opened))
     }
 
     async fn open_port(&mut self) -> Result<(UdpPort, Option<NetworkConfig>, Opened)> {

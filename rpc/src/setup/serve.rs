@@ -9,10 +9,12 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "grpc")]
-use super::address::resolve;
+use super::over_grpc::OverGrpc;
 use super::serving::Serving;
 #[cfg(feature = "iroh")]
 use super::{endpoint::Identity, over_iroh::OverIroh};
+#[cfg(feature = "grpc")]
+use crate::transport::grpc::{GrpcServer, byte_stream};
 #[cfg(feature = "iroh")]
 use crate::transport::iroh::{
     Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
@@ -30,10 +32,8 @@ use crate::{
     platform::{Signals, spawn},
     size_limits::SizeLimits,
 };
-#[cfg(feature = "grpc")]
-use crate::{runner::listen, transport::grpc::GrpcServer};
 
-/// Serves a generated server or a [`Router`] over iroh, over gRPC, or over both.
+/// Serves a generated server or a [`Router`] over iroh, over gRPC, [within the machine](crate::guide::local), or on several of these.
 ///
 /// Awaiting the result prints the ticket to standard output, and serves until Ctrl-C or SIGTERM. Calls in flight then have five seconds to
 /// complete; a second signal ends the wait. [`Serve::spawn`] serves in the background instead, without the ticket and without signals.
@@ -62,7 +62,7 @@ pub fn serve(services: impl Into<Router>) -> Serve {
         #[cfg(feature = "iroh")]
         iroh: OverIroh::new(),
         #[cfg(feature = "grpc")]
-        grpc: None,
+        grpc: OverGrpc::new(),
     }
 }
 
@@ -77,11 +77,8 @@ pub struct Serve {
     #[cfg(feature = "iroh")]
     iroh: OverIroh,
     #[cfg(feature = "grpc")]
-    grpc: Option<(String, CreateGrpc)>,
+    grpc: OverGrpc,
 }
-
-#[cfg(feature = "grpc")]
-type CreateGrpc = Box<dyn FnOnce(Router) -> GrpcServer + Send>;
 
 impl Serve {
     /// Sets the time in which calls in flight can complete during a shutdown. The default is five seconds.
@@ -143,19 +140,22 @@ impl Serve {
     ///
     /// Neither this address nor TLS restricts iroh, which listens on all addresses by default. See [`without_iroh`](Self::without_iroh).
     #[cfg(feature = "grpc")]
-    pub fn grpc(self, address: impl fmt::Display) -> Self {
-        self.grpc_with(address, GrpcServer::new)
+    pub fn grpc(mut self, address: impl fmt::Display) -> Self {
+        // A second address replaces the first together with its settings.
+        if self.grpc.address.replace(address.to_string()).is_some() {
+            self.grpc.server = Box::new(GrpcServer::new);
+        }
+        self
     }
 
     /// Also serves gRPC on a TCP address. `server` creates the server, and can set TLS, gRPC-Web and limits.
     #[cfg(feature = "grpc")]
     pub fn grpc_with(
-        mut self,
+        self,
         address: impl fmt::Display,
         server: impl FnOnce(Router) -> GrpcServer + Send + 'static,
     ) -> Self {
-        self.grpc = Some((address.to_string(), Box::new(server)));
-        self
+        self.grpc(address).grpc_server(server)
     }
 
     /// Serves only gRPC, and opens no UDP socket. The settings of iroh are ignored, and the
@@ -197,17 +197,24 @@ impl Serve {
         if let Some(network) = &self.iroh.network {
             self.router.max_silence = self.router.max_silence.or_else(|| network.max_silence());
         }
-        let mode = self.mode()?;
+        // A program that names only local transports must not appear on the network, whichever crate has enabled the feature `iroh`.
+        #[cfg(all(feature = "iroh", feature = "grpc"))]
+        if self.grpc.has_local() && self.grpc.address.is_none() && !self.iroh.is_configured() {
+            self.has_iroh = false;
+        }
+        let (mode, stop) = (self.mode()?, CancellationToken::new());
         let mut runner = ServiceRunner::new(self.router, mode)
             .migration(self.migration.clone().unwrap_or_default());
         runner.gates.is_enforced = self.migration.is_some();
         runner.gates.check()?;
         #[cfg(feature = "grpc")]
-        if let Some((address, server)) = self.grpc {
-            let port = listen(resolve(&address)?).await.map_err(|error| {
-                Status::unavailable(format!("cannot open a TCP socket for gRPC: {error}"))
-            })?;
-            runner = runner.grpc_on(port, server);
+        let local_target;
+        #[cfg(feature = "grpc")]
+        {
+            (runner, local_target) = self
+                .grpc
+                .add_to(runner, self.has_iroh, self.grace, &stop)
+                .await?;
         }
         #[cfg(all(feature = "iroh", feature = "grpc"))]
         let is_open_to_all = self.has_iroh && self.iroh.is_on_all_addresses();
@@ -221,7 +228,14 @@ impl Serve {
                 .await
                 .map(|(runner, it)| (runner, Some(it)))?;
         }
-        let (running, stop) = (runner.start()?, CancellationToken::new());
+        let running = runner.start()?;
+        #[cfg(feature = "grpc")]
+        if running.grpc_addr().is_none() && running.grpc.as_ref().is_some_and(|it| it.1) {
+            running.shutdown(Duration::ZERO).await;
+            return Err(Status::invalid_argument(
+                "local sockets and byte streams have no TLS; remove it, or add a TCP address with `.grpc(..)`",
+            ));
+        }
         #[cfg(feature = "grpc")]
         let tcp = running
             .grpc_addr()
@@ -261,6 +275,8 @@ impl Serve {
             local,
             #[cfg(feature = "grpc")]
             tcp,
+            #[cfg(feature = "grpc")]
+            local_target,
             gates,
             stop,
             task,
@@ -269,7 +285,7 @@ impl Serve {
 
     fn mode(&self) -> Result<Mode> {
         #[cfg(feature = "grpc")]
-        let has_grpc = self.grpc.is_some();
+        let has_grpc = self.grpc.address.is_some() || self.grpc.has_local();
         #[cfg(not(feature = "grpc"))]
         let has_grpc = false;
         match (self.has_iroh, has_grpc) {
@@ -280,6 +296,60 @@ impl Serve {
                 "a server without iroh needs an address for gRPC: add `.grpc(\"127.0.0.1:50051\")`",
             )),
         }
+    }
+}
+
+/// Transports within one machine. The [guide](crate::guide::local) has examples.
+///
+/// A server with one of these stays off the network, unless it also has a [TCP address](Self::grpc) or a setting of iroh, such as
+/// `key_file`, `bind` or `reach`.
+#[cfg(feature = "grpc")]
+impl Serve {
+    /// Serves gRPC on a Unix socket, or on a named pipe on Windows. Clients connect to `local:NAME`.
+    ///
+    /// A name such as `"notes"` belongs to the current user, and a name with a slash is a path. Only this user and the administrator
+    /// can connect. The socket of a server that has died is replaced. If another server listens there, or a file of another kind has
+    /// the name, the start fails.
+    pub fn local(mut self, name: impl Into<std::path::PathBuf>) -> Self {
+        self.grpc.sockets.push((name.into(), false));
+        self
+    }
+
+    /// Like [`local`](Self::local), but every user who can reach `path` can connect. Restrict the callers with
+    /// [`Peer::user`](crate::Peer::user), or on Unix with the permissions of the folder.
+    pub fn local_for_all_users(mut self, path: impl Into<std::path::PathBuf>) -> Self {
+        self.grpc.sockets.push((path.into(), true));
+        self
+    }
+
+    /// Serves the program that has started this process with [`child`](super::Connecting::child), on standard input and output. The
+    /// server shuts down when that connection ends. If the process still runs five seconds after the [`grace`](Self::grace)
+    /// period, it exits with status 1. A program that must outlive its client uses [`stream`](Self::stream) instead.
+    ///
+    /// On Unix, whatever the process prints from then on goes to standard error. On Windows, it must not print to standard output.
+    pub fn stdio(mut self) -> Self {
+        self.grpc.has_stdio = true;
+        self
+    }
+
+    /// Serves one client on an open byte stream, such as vsock or a serial line. The server waits for the client without a time
+    /// limit. A server that has only streams shuts down when all have ended.
+    pub fn stream(
+        mut self,
+        io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static,
+    ) -> Self {
+        self.grpc.streams.push(byte_stream(io));
+        self
+    }
+
+    /// Creates the gRPC server with `server`, which can set limits and protocols. TCP, local sockets and byte streams share this
+    /// server, but only TCP uses its TLS.
+    pub fn grpc_server(
+        mut self,
+        server: impl FnOnce(Router) -> GrpcServer + Send + 'static,
+    ) -> Self {
+        self.grpc.server = Box::new(server);
+        self
     }
 }
 
@@ -338,7 +408,7 @@ impl Serve {
 
     /// Creates the iroh server with `server`, which can set limits and add other protocols.
     pub fn iroh_with(mut self, server: impl FnOnce(Router) -> IrohServer + Send + 'static) -> Self {
-        self.iroh.server = Box::new(server);
+        self.iroh.server = Some(Box::new(server));
         self
     }
 
@@ -375,6 +445,10 @@ impl IntoFuture for Serve {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
+            #[cfg(feature = "grpc")]
+            let has_stdio = self.grpc.has_stdio;
+            #[cfg(not(feature = "grpc"))]
+            let has_stdio = false;
             let server = self.spawn().await?;
             // Dropping this future stops the server.
             let _stop = server.stop.clone().drop_guard();
@@ -385,7 +459,11 @@ impl IntoFuture for Serve {
             }
             // The reader of the ticket may send a signal immediately.
             let signals = Signals::new()?;
-            let _ = writeln!(io::stdout(), "{}", server.ticket());
+            let _ = match server.ticket() {
+                ticket if ticket.is_empty() => Ok(()),
+                ticket if has_stdio => writeln!(io::stderr(), "{ticket}"),
+                ticket => writeln!(io::stdout(), "{ticket}"),
+            };
             server.until(signals).await;
             Ok(())
         })

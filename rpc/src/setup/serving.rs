@@ -27,6 +27,8 @@ pub struct Serving {
     /// Address of gRPC, and whether it uses TLS.
     #[cfg(feature = "grpc")]
     pub(super) tcp: Option<(SocketAddr, bool)>,
+    #[cfg(feature = "grpc")]
+    pub(super) local_target: Option<String>,
     pub(super) gates: Gates,
     pub(super) stop: CancellationToken,
     pub(super) task: JoinHandle<()>,
@@ -34,7 +36,7 @@ pub struct Serving {
 
 impl Serving {
     /// Returns the text with which clients [`connect`]: the public key, the current addresses and the relays of the server. For a server
-    /// without iroh, it is the URL of gRPC.
+    /// without iroh, it is the URL of gRPC, or else the target of the local socket. It is empty if the server has only byte streams.
     #[must_use]
     pub fn ticket(&self) -> String {
         #[cfg(feature = "iroh")]
@@ -42,7 +44,7 @@ impl Serving {
             return listening.address().ticket();
         }
         #[cfg(feature = "grpc")]
-        if let Some(url) = self.grpc_url() {
+        if let Some(url) = self.grpc_url().or_else(|| self.local_target.clone()) {
             return url;
         }
         String::new()
@@ -95,6 +97,21 @@ impl Serving {
         })
     }
 
+    /// Returns the target of the first local socket: `local:`, followed by its full path.
+    #[cfg(feature = "grpc")]
+    #[must_use]
+    pub fn local_target(&self) -> Option<&str> {
+        self.local_target.as_deref()
+    }
+
+    /// Waits until the server has shut down on its own, after the end of its [`stdio`](super::Serve::stdio) or of its
+    /// [streams](super::Serve::stream). Unlike [`until_signal`](Self::until_signal), this method leaves signals alone.
+    #[cfg(feature = "grpc")]
+    pub async fn until_closed(self) {
+        // Fails only if the runtime ends.
+        let _ = self.task.await;
+    }
+
     /// Moves services between the transports. No call is lost: calls in flight continue on their transport, and new calls are redirected.
     ///
     /// # Errors
@@ -139,7 +156,8 @@ impl Serving {
         &self.gates.peers
     }
 
-    /// Serves until Ctrl-C or SIGTERM, and then shuts down. A second signal ends the wait for calls in flight.
+    /// Serves until Ctrl-C or SIGTERM, and then shuts down. A second signal ends the wait for calls in flight. Also
+    /// returns when a server on standard input and output, or on byte streams alone, has lost its clients.
     ///
     /// # Errors
     /// Fails if the handlers of the signals cannot be installed.
@@ -161,7 +179,7 @@ impl Serving {
     }
 
     pub(super) async fn until(self, mut signals: Signals) {
-        signals.next().await;
+        self.stop.run_until_cancelled(signals.next()).await;
         select! {
             () = self.shutdown() => {}
             () = signals.next() => {}

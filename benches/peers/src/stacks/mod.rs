@@ -17,6 +17,7 @@ mod served;
 mod tarpc;
 mod tls;
 mod tonic;
+mod unix;
 
 pub(crate) use bare_h2::bare_h2;
 pub(crate) use iroh_headers::IrohHeaders;
@@ -34,3 +35,4 @@ pub(crate) use served::Served;
 pub(crate) use tarpc::Tarpc;
 pub(crate) use tls::Tls;
 pub(crate) use tonic::Tonic;
+pub(crate) use unix::Unix;

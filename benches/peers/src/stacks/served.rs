@@ -10,7 +10,10 @@ use blixard_rpc::{
 };
 use blixard_services::auth::{Access, Peers, Policy, Role};
 
-use super::ours::{BenchClient, router};
+use super::{
+    ours::{BenchClient, router},
+    unix::OnSocket,
+};
 use crate::{
     Outcome,
     machine::START,
@@ -85,5 +88,16 @@ impl<const GRPC: bool, const TLS: bool> Stack for Served<GRPC, TLS> {
             channel = channel.tls(Secrets::shared()?.client()?);
         }
         Ok(BenchClient::new(channel.await?))
+    }
+}
+
+impl OnSocket for Served<true, false> {
+    async fn listen(path: &str) -> Outcome<()> {
+        serve(router()).local(path).spawn().await?;
+        Ok(())
+    }
+
+    async fn dial(path: &str) -> Outcome<BenchClient> {
+        Ok(BenchClient::new(connect(format!("local:{path}")).await?))
     }
 }

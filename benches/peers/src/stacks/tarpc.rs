@@ -8,12 +8,12 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use tarpc::{
     client, context,
-    serde_transport::tcp,
+    serde_transport::{tcp, unix},
     server::{BaseChannel, Channel},
     tokio_serde::formats::Bincode,
 };
 
-use super::checks::start;
+use super::{checks::start, unix::OnSocket};
 use crate::{
     Outcome, data,
     machine::{THEIRS, pb::Machine},
@@ -96,6 +96,26 @@ impl Stack for Tarpc {
         config.max_in_flight_requests = MAX_CALLS;
         config.pending_request_buffer = MAX_CALLS;
         Ok(BenchClient::new(config, transport.await?).spawn())
+    }
+}
+
+impl OnSocket for Tarpc {
+    async fn listen(path: &str) -> Outcome<()> {
+        let mut listener = unix::listen(path, Bincode::default).await?;
+        tokio::spawn(async move {
+            let channel = BaseChannel::with_defaults(listener.next().await.ok_or("no client")??);
+            channel
+                .execute(Answers.serve())
+                .for_each(|it| async { drop(tokio::spawn(it)) })
+                .await;
+            Outcome::Ok(())
+        });
+        Ok(())
+    }
+
+    async fn dial(path: &str) -> Outcome<BenchClient> {
+        let transport = unix::connect(path, Bincode::default).await?;
+        Ok(BenchClient::new(client::Config::default(), transport).spawn())
     }
 }
 

@@ -10,9 +10,9 @@ use futures_util::{
     Stream, StreamExt, TryStreamExt as _,
     stream::{self, BoxStream},
 };
-use tokio::sync::mpsc;
+use tokio::{net::UnixListener, sync::mpsc};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::{
     Request, Response, Status, Streaming,
     transport::{
@@ -21,7 +21,10 @@ use tonic::{
     },
 };
 
-use super::checks::{Checks, start};
+use super::{
+    checks::{Checks, start},
+    unix::OnSocket,
+};
 use crate::{
     Outcome,
     data::{self, CHUNK_BYTES, HUGE_BYTES, SMALL_BYTES},
@@ -107,6 +110,22 @@ impl<const TLS: bool> Stack for Tonic<TLS> {
     async fn connect(&self) -> Outcome<Self::Client> {
         let client = BenchClient::new(self.0.connect().await?);
         Ok(TonicClient(client.max_decoding_message_size(MAX_BYTES)))
+    }
+}
+
+impl OnSocket for Tonic<false> {
+    async fn listen(path: &str) -> Outcome<()> {
+        let incoming = UnixListenerStream::new(UnixListener::bind(path)?);
+        tokio::spawn(
+            Server::builder()
+                .add_service(BenchServer::new(Answers(None)))
+                .serve_with_incoming(incoming),
+        );
+        Ok(())
+    }
+
+    async fn dial(path: &str) -> Outcome<TonicClient> {
+        Self::to(&format!("unix://{path}"))?.connect().await
     }
 }
 

@@ -127,6 +127,9 @@ pub(crate) const WORKS: &[Work] = &[
     main(BUSY, work("mix-200us", "echoes beside 2,000 handlers of 200 us a second", "calls", Kind::Offered((SMALL, 1000), Some((Payload::Compute(200), 2000))))),
     main(BUSY, work("mix-5ms", "echoes beside 100 handlers of 5 ms a second", "calls", Kind::Offered((SMALL, 1000), Some((Payload::Compute(5000), 100))))),
     main(AUTHENTICATED, work("large", "1 MiB upload, 8 in flight", "MiB", Kind::Upload { callers: 8 })),
+    main(UNIX, echo("unix-64", "Unix socket, 64-byte echo, 64 in flight", SMALL, 1, 64)),
+    main(UNIX, echo("unix-1", "Unix socket, 64-byte echo, 1 in flight", SMALL, 1, 1)),
+    main(UNIX, echo("unix-nested", "Unix socket, nested message, 64 in flight", NESTED, 1, 64)),
     h2load("h2load-1x64", "h2load, echo, 1 x 64 in flight", SMALL, 1, 64),
     h2load("h2load-50x20", "h2load, echo, 50 x 20 in flight", SMALL, 50, 20),
     h2load("h2load-50x1", "h2load, echo, 50 x 1 in flight", SMALL, 50, 1),
@@ -188,6 +191,7 @@ const WITH_RAW: &[&str] = &[
     "iroh-inline",
 ];
 const INLINE: &[&str] = &["served-iroh", "ours-iroh", "iroh-inline"];
+const UNIX: &[&str] = &["served-unix", "tonic-unix", "tarpc-unix"];
 const BUSY: &[&str] = &["served-iroh", "served-grpc-tls", "tonic-tls"];
 const TYPED: &[&str] = WITH_RAW.split_at(9).0;
 const AUTHENTICATED: &[&str] = WITH_RAW.split_at(5).0;

@@ -26,7 +26,7 @@ pub(super) async fn examine(
     match peer.proxy() {
         Err(status) => return Err(report.fail(Exit::Usage, "proxy", status.message())),
         Ok(Some(proxy)) => report.ok("proxy", format!("calls use {proxy}")),
-        Ok(None) if peer.unix_path().is_none() => addresses(peer, limit, report).await?,
+        Ok(None) if !peer.is_local() => addresses(peer, limit, report).await?,
         Ok(None) => {}
     }
     channel.ready().await.map_err(|status| {

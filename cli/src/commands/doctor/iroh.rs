@@ -59,7 +59,9 @@ pub(super) async fn paths(
     let check = async |path: &TransportAddr| {
         let (step, name) = match path {
             TransportAddr::Ip(address) => ("address", address.to_string()),
-            TransportAddr::Relay(url) => ("relay", url.to_string()),
+            TransportAddr::Relay(url) => {
+                ("relay", blixard_rpc::status::without_secrets(url.as_str()))
+            }
             _ => {
                 return report.warn(
                     "address",

@@ -3,6 +3,8 @@
 use std::fmt;
 
 use futures_util::future::select;
+#[cfg(feature = "grpc")]
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
     group::Group,
@@ -17,7 +19,7 @@ use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
-use crate::transport::grpc::GrpcConnector;
+use crate::transport::grpc::{GrpcConnector, LocalTarget, byte_stream};
 use crate::{
     call::Hook,
     dispatch::{BoxFuture, Channel, Connect, Layer},
@@ -45,6 +47,8 @@ use crate::{
 /// | a ticket, `endpoint..` | iroh, to the addresses and the relay in the ticket | `iroh` |
 /// | a key, 64 hexadecimal digits | iroh, after a lookup at the public service of n0 | `iroh` |
 /// | `http://host:port`, `unix:path` | gRPC | `grpc` |
+/// | `local:name` | gRPC over a [local socket](crate::guide::local) | `grpc` |
+/// | any name, with [`child` or `stream`](Connecting) | gRPC to a child process, or over a byte stream | `grpc` |
 /// | `https://host:port` | gRPC with TLS, which trusts the root certificates of the system | `grpc-tls` |
 /// | `dns:///host:port` | gRPC, with TLS on port 443 or with [`tls`](Connecting) | `grpc` |
 /// | several of these, separated by commas or lines | each call goes to one member of this [`Group`] | |
@@ -328,11 +332,64 @@ impl<T> Connecting<T> {
     }
 }
 
+/// Servers without an address. With these methods, the target of [`connect`] only names the server in errors. The channel has one
+/// connection, which stays open while it is idle. The [guide](crate::guide::local) has examples.
+#[cfg(feature = "grpc")]
+impl<T> Connecting<T> {
+    /// Starts a program that serves on its [standard input and output](crate::setup::Serve::stdio), directly or through `ssh`.
+    ///
+    /// If the child dies, its calls fail with `UNAVAILABLE`, and the next call starts another child. When the channel is closed or
+    /// dropped, the input of the child ends. A child that still runs five seconds later is killed. [`Channel::close`] waits for
+    /// the exit.
+    ///
+    /// The child shares the standard error of this process, unless `command` sets another. Do not use `Stdio::piped` for it, because
+    /// nothing reads that pipe.
+    pub fn child(mut self, command: std::process::Command) -> Self {
+        self.settings.stream = Some(LocalTarget::child(
+            self.settings.targets.join(", "),
+            command,
+        ));
+        self
+    }
+
+    /// Calls over an open byte stream, such as vsock or a serial line. After its end, all calls fail with `UNAVAILABLE`.
+    pub fn stream(self, io: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
+        let io = std::sync::Mutex::new(Some(io));
+        let ended = || {
+            std::io::Error::other("its stream has ended; use `stream_with` to open further streams")
+        };
+        self.stream_with(move || {
+            std::future::ready(crate::platform::lock(&io).take().ok_or_else(ended))
+        })
+    }
+
+    /// Like [`stream`](Self::stream), but calls `open` for each connection, so that the channel can reconnect.
+    pub fn stream_with<F, I>(mut self, open: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = std::io::Result<I>> + Send + 'static,
+        I: AsyncRead + AsyncWrite + Send + 'static,
+    {
+        let open = move |_| -> BoxFuture<'static, _> {
+            let opened = open();
+            Box::pin(async { byte_stream(opened.await?) })
+        };
+        let name = self.settings.targets.join(", ");
+        self.settings.stream = Some(LocalTarget::stream(name, Box::new(open)));
+        self
+    }
+}
+
 impl Settings {
     /// Neither generic nor `async`, because each crate that connects would then compile the clients
     /// of both transports again.
     fn connect(self) -> BoxFuture<'static, Result<Channel>> {
         Box::pin(async move {
+            #[cfg(feature = "grpc")]
+            if let Some(target) = &self.stream {
+                return Ok(self
+                    .layers
+                    .around(self.over_stream(target).await?.limits(self.sizes)));
+            }
             match &self.targets[..] {
                 // Only the pool of a group can run the login of a server at itself.
                 #[cfg(feature = "iroh")]

@@ -31,6 +31,12 @@ pub struct Group {
 impl Group {
     pub(super) fn open(settings: Settings) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
+            #[cfg(feature = "grpc")]
+            if settings.stream.is_some() {
+                return Err(Status::invalid_argument(
+                    "a child process or a byte stream cannot be a member of a group",
+                ));
+            }
             let addresses = parse(&settings, &settings.targets)?;
             if addresses.is_empty() && !settings.is_lazy {
                 return Err(Status::invalid_argument(

@@ -9,6 +9,8 @@ mod group;
 mod layers;
 mod members;
 mod settings;
+#[cfg(feature = "grpc")]
+mod stream;
 
 pub use connect::{ConnectClient, Connecting, connect};
 pub use group::Group;

@@ -10,7 +10,7 @@ use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::ClientTls;
 #[cfg(feature = "grpc")]
-use crate::transport::grpc::{GrpcConnector, GrpcPeer};
+use crate::transport::grpc::{GrpcConnector, GrpcPeer, LocalTarget};
 #[cfg(all(feature = "iroh", feature = "testing"))]
 use crate::transport::iroh::SimulatedConnector;
 use crate::{
@@ -60,6 +60,9 @@ pub(super) struct Settings {
     pub(super) lookups: Lookups,
     #[cfg(feature = "grpc")]
     pub(super) grpc: Option<GrpcConnector>,
+    /// A child process or a byte stream. The target is then only its name.
+    #[cfg(feature = "grpc")]
+    pub(super) stream: Option<LocalTarget>,
     #[cfg(feature = "grpc-tls")]
     pub(super) tls: Option<ClientTls>,
 }
@@ -155,7 +158,7 @@ impl Settings {
             .split_once("://")
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
         match scheme.as_deref().or_else(|| {
-            ["unix", "dns"].into_iter().find(|it| {
+            ["unix", "local", "dns"].into_iter().find(|it| {
                 target
                     .split_once(':')
                     .is_some_and(|(start, _)| start == *it)
@@ -166,7 +169,10 @@ impl Settings {
             #[cfg(not(feature = "grpc"))]
             Some("http" | "dns") => Err(needs_feature("an http address", "grpc")),
             #[cfg(not(feature = "grpc"))]
-            Some("unix") => Err(needs_feature("a Unix socket", "grpc")),
+            Some("unix" | "local") => Err(needs_feature("a local socket", "grpc")),
+            // Released programs get only a warning for an offer to other addresses of gRPC.
+            #[cfg(feature = "grpc")]
+            Some("local") if self.has_offer() && self.other.is_none() => Err(offer_needs_iroh()),
             #[cfg(feature = "grpc-tls")]
             Some("dns")
                 if self.tls.is_some() || self.grpc.as_ref().is_some_and(GrpcConnector::has_tls) =>
@@ -376,9 +382,16 @@ impl Settings {
 pub(super) fn split(target: &dyn fmt::Display) -> Vec<String> {
     let target = trimmed(target);
     // The path of a socket may contain a comma.
-    let starts = ["unix:", "http:", "https:", "dns:", "endpoint"];
+    let starts = ["unix:", "local:", "http:", "https:", "dns:", "endpoint"];
     let is_target = |part: &str| starts.iter().any(|it| part.trim().starts_with(it));
-    let is_list = !target.starts_with("unix:") || target.split(',').skip(1).any(is_target);
+    let is_list = !matches!(target.split_once(':'), Some(("unix" | "local", _)))
+        || target.split(',').skip(1).any(is_target);
+    // A password may contain one too, and its parts must not be taken for targets.
+    let is_list = is_list
+        && (!target.contains('@')
+            || target
+                .split(',')
+                .all(|it| !it.contains('@') || is_target(it)));
     let targets = target.split(|c| matches!(c, '\n' | '\r') || c == ',' && is_list);
     targets.map(|it| trimmed(&it)).collect()
 }
@@ -388,9 +401,15 @@ pub(super) fn trimmed(target: &dyn fmt::Display) -> String {
     target.to_string().trim_matches(is_padding).to_owned()
 }
 
+#[cfg(feature = "grpc")]
+pub(super) fn offer_needs_iroh() -> Status {
+    Status::invalid_argument(
+        "`offer` needs iroh: a server cannot call its client over a local socket or a byte stream; use a method that returns a stream instead",
+    )
+}
+
 fn malformed(target: &str) -> Status {
-    // Removes credentials, so that no password appears in logs.
-    let target = target.rsplit('@').next().unwrap_or_default();
+    let target = crate::text::without_secrets(target);
     Status::invalid_argument(if target.starts_with("endpoint") {
         "the ticket is incomplete or was changed; copy the whole line that the server prints"
             .to_owned()

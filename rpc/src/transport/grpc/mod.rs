@@ -43,7 +43,7 @@
 //! | start of a response stream | the response headers. Many servers send no headers before their first message, so the stream starts earlier if the client has no request to send at the moment. |
 //! | dropped call | `RST_STREAM` with `CANCEL`. If the client sends it, the server drops the handler. |
 //! | one-way call | a call with the response `google.protobuf.Empty`, which the caller does not wait for |
-//! | [`Peer`](crate::Peer) | the client's certificate under mutual TLS, otherwise the client's address |
+//! | [`Peer`](crate::Peer) | the client's certificate under mutual TLS, otherwise the client's address, or its user and process on a [local socket](crate::guide::local) |
 //! | compression | `grpc-encoding` per message, with `gzip` and `zstd`. By default, compressed messages are accepted but not sent. |
 //! | [`Context::compress_response`](crate::Context::compress_response), [`Compression`] | the compression flag of each message |
 //!
@@ -63,6 +63,7 @@
 mod client;
 mod config;
 mod http2;
+mod local;
 mod protocol;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -77,7 +78,6 @@ mod tonic_code;
 
 #[cfg(feature = "grpc-web")]
 pub use self::server::Origins;
-pub(crate) use self::server::bind;
 #[cfg(feature = "grpc-tls")]
 pub use self::tls::{ClientTls, ServerTls, key_link};
 pub use self::{
@@ -89,4 +89,9 @@ pub use self::{
     protocol::{Compressing, Compression, Encoding, MAX_DETAILS_HEADER_BYTES},
     server::{GrpcHandle, GrpcServer, GrpcService, Listener, MountedServer},
     tonic_code::TonicChannel,
+};
+pub(crate) use self::{
+    local::{LocalListener, LocalTarget, SingleConnection, socket_path, take_stdio},
+    server::bind,
+    socket::{ByteStream, byte_stream},
 };

@@ -63,6 +63,8 @@ pub(crate) struct Settings {
     pub(crate) keep_alive: Option<KeepAlive>,
     pub(crate) max_silence: Duration,
     pub(crate) tcp: Option<Tcp>,
+    /// Whether a pool may send new calls to another connection while this one is silent.
+    pub(crate) is_replaceable: bool,
     /// The local and the remote address.
     pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
 }
@@ -94,6 +96,7 @@ impl GrpcConnection {
             tcp,
             keep_alive,
             addresses,
+            is_replaceable,
         } = settings;
         let socket = if origin.scheme == Some(Scheme::HTTPS) {
             ClientSocket::Tls
@@ -142,7 +145,7 @@ impl GrpcConnection {
                 max_calls,
                 places: Arc::clone(&places),
                 handles_dropped,
-                silence: SilenceMonitor::new(max_silence, tcp, keep_alive, true),
+                silence: SilenceMonitor::new(max_silence, tcp, keep_alive, is_replaceable),
                 rules,
                 lifecycle: Arc::clone(&lifecycle),
             },
@@ -552,6 +555,7 @@ mod tests {
             keep_alive: None,
             max_silence: Duration::MAX,
             tcp: None,
+            is_replaceable: true,
             addresses: None,
         };
         let opened = GrpcConnection::open(near, settings, PingRules::default());

@@ -33,10 +33,11 @@ use crate::{
     call::KeyId,
     dispatch::{BoxFuture, Connect},
     platform::Proxy,
-    status::{Result, Status},
+    status::{Result, Status, without_secrets},
     text::no_answer,
     transport::grpc::{
-        config::KeepAlive, http2::PingRules, protocol::encoding::Encoding, tcp::Tcp,
+        config::KeepAlive, http2::PingRules, local::LocalTarget, protocol::encoding::Encoding,
+        tcp::Tcp,
     },
 };
 #[cfg(feature = "testing")]
@@ -48,6 +49,9 @@ use crate::{
 /// Default time limit for opening a connection, including all handshakes.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The same for a child process or a byte stream. A user may have to type a password for `ssh`.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Value of the `user-agent` header, in the format that the gRPC specification recommends.
 const USER_AGENT: &str = concat!("grpc-rust-blixard/", env!("CARGO_PKG_VERSION"));
 
@@ -57,7 +61,7 @@ const USER_AGENT: &str = concat!("grpc-rust-blixard/", env!("CARGO_PKG_VERSION")
 /// [`Grpc`](crate::transport::grpc::Grpc).
 #[derive(Clone, Debug)]
 pub struct GrpcConnector {
-    timeout: Duration,
+    timeout: Option<Duration>,
     keep_alive: Option<KeepAlive>,
     max_silence: Option<Duration>,
     ping_rules: PingRules,
@@ -86,7 +90,7 @@ impl GrpcConnector {
         let mut options = MessageOptions::default();
         options.set_user_agent(HeaderValue::from_static(USER_AGENT));
         Self {
-            timeout: CONNECT_TIMEOUT,
+            timeout: None,
             keep_alive: None,
             max_silence: None,
             ping_rules: PingRules::default(),
@@ -106,11 +110,21 @@ impl GrpcConnector {
         Self { process, ..self }
     }
 
-    /// Sets the time limit for opening a connection. The default is [`CONNECT_TIMEOUT`].
+    /// Sets the time limit for opening a connection. The default is 5 seconds ([`CONNECT_TIMEOUT`]), and 30 seconds for a
+    /// child process or a byte stream.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = Some(timeout);
         self
+    }
+
+    pub(crate) fn timeout(&self, peer: &GrpcPeer) -> Duration {
+        let usual = if peer.is_stream() {
+            STREAM_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
+        };
+        self.timeout.unwrap_or(usual)
     }
 
     /// Sets the `:authority` of all calls, by which proxies select a server. With TLS, the certificate
@@ -231,21 +245,25 @@ impl GrpcConnector {
     /// Returns `UNAVAILABLE` with the reason if the connection cannot be opened.
     pub async fn dial(&self, peer: &GrpcPeer) -> Result<GrpcConnection> {
         let refusal = OnceLock::new();
-        let dialled = timeout(self.timeout, self.open(peer, &refusal)).await;
+        let limit = self.timeout(peer);
+        let dialled = timeout(limit, self.open(peer, &refusal)).await;
         let refusal = refusal
             .into_inner()
             .filter(|_| !matches!(dialled, Ok(Ok(_))));
         self.refusals.note(&peer.without_address(), refusal);
         let because = match dialled {
             Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(error)) if peer.socket.is_some() => {
-                format!("{error}; is the server running, and is the path right?").into()
-            }
-            Ok(Err(error)) if error.to_string().contains("refused") => {
+            Ok(Err(error)) if !peer.is_local() && error.to_string().contains("refused") => {
                 format!("{error}; is the server running, and is the port right?").into()
             }
             Ok(Err(error)) => error,
-            Err(_) => no_answer(self.timeout).into(),
+            Err(_) if peer.is_stream() => format!(
+                "the server did not answer within {limit:?} \
+                 (`GrpcConnector::connect_timeout`); \
+                 does it serve with `.stdio()` or `.stream(..)`?"
+            )
+            .into(),
+            Err(_) => no_answer(limit).into(),
         };
         let through = match self.proxy(peer) {
             Ok(Some(proxy)) if !because.to_string().contains("proxy") => {
@@ -292,9 +310,9 @@ impl GrpcConnector {
         }
         #[cfg(feature = "testing")]
         if let Some(process) = &self.process {
-            if peer.is_tls() || peer.socket.is_some() {
+            if peer.is_tls() || peer.is_local() {
                 return Err(
-                    "a simulation has neither TLS nor Unix sockets; use an http address".into(),
+                    "a simulation has neither TLS nor Unix sockets or other local streams; use an http address".into(),
                 );
             }
             let to = peer
@@ -307,9 +325,8 @@ impl GrpcConnector {
             let opened = GrpcConnection::open(stream, settings, self.ping_rules.clone());
             return Box::pin(Arc::clone(process).run(opened)).await;
         }
-        #[cfg(unix)]
-        if let Some(path) = &peer.socket {
-            let stream = tokio::net::UnixStream::connect(&**path).await?;
+        if let Some(local) = &peer.local {
+            let stream = local.open().await?;
             return GrpcConnection::open(
                 stream,
                 self.settings(peer, None, &()),
@@ -351,8 +368,11 @@ impl GrpcConnector {
         let tcp = Tcp::watch(io, max_silence, 1);
         // Where the system does not report a silence, only pings can make a server suspect.
         // A program that sets a limit also means a server whose process hangs.
-        let needs_pings =
-            || self.max_silence.is_some() || tcp.as_ref().is_some_and(|it| it.silence().is_none());
+        let needs_pings = || {
+            self.max_silence.is_some()
+                || peer.is_stream()
+                || tcp.as_ref().is_some_and(|it| it.silence().is_none())
+        };
         Settings {
             origin: Origin {
                 scheme: Some(peer.scheme.clone()),
@@ -372,6 +392,7 @@ impl GrpcConnector {
             max_silence,
             tcp,
             addresses,
+            is_replaceable: !peer.is_stream(),
         }
     }
 
@@ -448,8 +469,7 @@ impl Connect for GrpcConnector {
     }
 
     fn resolve(&self, peer: &GrpcPeer) -> Option<BoxFuture<'static, Result<Vec<GrpcPeer>>>> {
-        if peer.address.is_some() || peer.socket.is_some() || peer.host().parse::<IpAddr>().is_ok()
-        {
+        if peer.address.is_some() || peer.is_local() || peer.host().parse::<IpAddr>().is_ok() {
             return None;
         }
         // Often only the proxy can look the name up.
@@ -475,7 +495,8 @@ impl Connect for GrpcConnector {
 }
 
 /// Address of a server: `http://host:port`, or `https://host:port` for TLS. The default port is 80 or 443. On Unix, `unix:path` is a
-/// socket in the file system. `dns:///host:port` uses TLS on port 443, which is its default port.
+/// socket in the file system, and `local:name` is a [local socket](crate::guide::local) on any system.
+/// `dns:///host:port` uses TLS on port 443, which is its default port.
 ///
 /// A host name may resolve to several addresses. [`GrpcConnector::dial`] connects to the first address that responds. A
 /// [`Pool`](crate::Pool) connects to all of them.
@@ -485,12 +506,40 @@ pub struct GrpcPeer {
     authority: Authority,
     /// Address to connect to, in place of the addresses of the host name.
     address: Option<SocketAddr>,
-    /// Path of a Unix socket to connect to, in place of the host.
-    socket: Option<Arc<str>>,
+    /// Socket or stream to connect to, in place of the host.
+    local: Option<LocalTarget>,
     pins: Pins,
 }
 
 impl GrpcPeer {
+    /// Returns a server that runs as a child process. Each connection starts `command`, and errors call the server `name`.
+    ///
+    /// Prefer [`Connecting::child`](crate::setup::Connecting::child), which keeps a pool from ending an idle child or starting a second.
+    #[must_use]
+    pub fn child(name: impl Into<String>, command: std::process::Command) -> Self {
+        Self::local(LocalTarget::child(name.into(), command))
+    }
+
+    pub(crate) fn local(target: LocalTarget) -> Self {
+        Self {
+            scheme: Scheme::HTTP,
+            authority: Authority::from_static("localhost"),
+            address: None,
+            local: Some(target),
+            pins: Pins::default(),
+        }
+    }
+
+    /// Returns whether the server has a local socket or a byte stream instead of a network address.
+    #[must_use]
+    pub const fn is_local(&self) -> bool {
+        self.local.is_some()
+    }
+
+    const fn is_stream(&self) -> bool {
+        matches!(self.local, Some(LocalTarget::Stream(_)))
+    }
+
     /// Returns whether the connection uses TLS.
     #[must_use]
     pub fn is_tls(&self) -> bool {
@@ -500,7 +549,7 @@ impl GrpcPeer {
     /// Sets whether the connection uses TLS. A Unix socket never does.
     #[must_use]
     pub fn with_tls(mut self, is_tls: bool) -> Self {
-        if self.socket.is_none() {
+        if !self.is_local() {
             self.scheme = if is_tls { Scheme::HTTPS } else { Scheme::HTTP };
         }
         self
@@ -516,10 +565,10 @@ impl GrpcPeer {
     }
 
     fn find_proxy(&self) -> Result<Option<Proxy>, String> {
-        if self.socket.is_some() || self.address.is_some_and(|it| it.ip().is_loopback()) {
+        if self.is_local() || self.address.is_some_and(|it| it.ip().is_loopback()) {
             return Ok(None);
         }
-        Proxy::of(self.authority.host(), self.is_tls())
+        Proxy::of(self.authority.as_str(), self.is_tls())
     }
 
     /// Returns the host and the port to which a proxy connects.
@@ -528,10 +577,10 @@ impl GrpcPeer {
         self.address.map_or_else(named, |it| it.to_string())
     }
 
-    /// Returns the path of the socket, if the address begins with `unix:`.
+    /// Returns the path of the socket, if the address begins with `unix:` or `local:`.
     #[must_use]
     pub fn unix_path(&self) -> Option<&std::path::Path> {
-        self.socket.as_deref().map(AsRef::as_ref)
+        self.local.as_ref()?.path().map(AsRef::as_ref)
     }
 
     /// Returns the host name or IP address. IPv6 addresses have no brackets.
@@ -593,7 +642,7 @@ impl From<SocketAddr> for GrpcPeer {
                 .parse()
                 .expect("an address and a port are an authority"),
             address: None,
-            socket: None,
+            local: None,
             pins: Pins::default(),
         }
     }
@@ -604,9 +653,7 @@ impl TryFrom<Uri> for GrpcPeer {
 
     fn try_from(uri: Uri) -> Result<Self> {
         let invalid = |what: &str| {
-            let text = uri.to_string();
-            // Removes credentials, so that no password appears in logs.
-            let text = text.rsplit_once('@').map_or(&*text, |(_, rest)| rest);
+            let text = without_secrets(&uri.to_string());
             Status::invalid_argument(format!(
                 "{text:?} is not the address of a gRPC server: {what}; expected http://host:port or https://host:port"
             ))
@@ -637,7 +684,7 @@ impl TryFrom<Uri> for GrpcPeer {
             scheme,
             authority: authority.clone(),
             address: None,
-            socket: None,
+            local: None,
             pins: Pins::default(),
         })
     }
@@ -647,18 +694,8 @@ impl FromStr for GrpcPeer {
     type Err = Status;
 
     fn from_str(text: &str) -> Result<Self> {
-        #[cfg(unix)]
-        if let Some(path) = text.trim().strip_prefix("unix:") {
-            let path = path.strip_prefix("//").unwrap_or(path);
-            if path.is_empty() {
-                return Err(Status::invalid_argument(
-                    "the address has no path; expected unix:/run/server.sock",
-                ));
-            }
-            return Ok(Self {
-                socket: Some(path.into()),
-                .."http://localhost".parse()?
-            });
+        if let Some(local) = LocalTarget::parse(text.trim())? {
+            return Ok(Self::local(local));
         }
         if let Some(rest) = text.trim().strip_prefix("dns:") {
             let name = rest.strip_prefix("///").unwrap_or(rest);
@@ -681,6 +718,7 @@ impl FromStr for GrpcPeer {
             ));
         }
         let uri: Uri = text.trim().parse().map_err(|error| {
+            let text = without_secrets(text);
             Status::invalid_argument(format!(
                 "{text:?} is not the address of a gRPC server: {error}"
             ))
@@ -697,10 +735,8 @@ impl fmt::Debug for GrpcPeer {
 
 impl fmt::Display for GrpcPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(path) = &self.socket {
-            // `from_str` drops two leading slashes.
-            let slashes = if path.starts_with("//") { "//" } else { "" };
-            return write!(f, "unix:{slashes}{path}");
+        if let Some(local) = &self.local {
+            return local.fmt(f);
         }
         write!(f, "{}://{}", self.scheme, self.authority)?;
         match self.address {

@@ -9,9 +9,14 @@ use std::{
 use http::{HeaderMap, HeaderValue, Uri, header::HOST};
 use tonic::transport::server::{self as tonic_server, Connected};
 
+#[cfg(unix)]
+use crate::transport::grpc::socket::unix_socket;
 use crate::{
     call::{Extensions, HttpCaller, Peer},
-    transport::grpc::{protocol::headers::find, socket::Rewind},
+    transport::grpc::{
+        protocol::headers::find,
+        socket::{GivenStream, Rewind},
+    },
 };
 
 /// Creates the extensions of the calls on one connection.
@@ -67,6 +72,8 @@ impl Callers {
 
 /// Describes the client of an accepted socket.
 pub(super) fn of_socket(io: &dyn Any, peer: &Peer) -> HttpCaller {
+    let given = GivenStream::of(io);
+    let io = given.map_or(io, |it| it);
     let mut for_tonic = http::Extensions::new();
     if let Peer::Address(address) = peer {
         let local_addr = io
@@ -78,19 +85,18 @@ pub(super) fn of_socket(io: &dyn Any, peer: &Peer) -> HttpCaller {
         });
     }
     #[cfg(unix)]
-    if let Some(stream) = io.downcast_ref::<tokio::net::UnixStream>() {
+    if let Some(stream) = unix_socket(io) {
         for_tonic.insert(stream.connect_info());
     }
     HttpCaller {
         for_tonic: Some(Arc::new(AssertUnwindSafe(for_tonic))),
+        is_irreplaceable: given.is_some(),
         address: match peer {
             Peer::Address(address) => Some(*address),
             _ => None,
         },
         #[cfg(unix)]
-        unix_credentials: io
-            .downcast_ref::<tokio::net::UnixStream>()
-            .and_then(|it| it.peer_cred().ok()),
+        unix_credentials: unix_socket(io).and_then(|it| it.peer_cred().ok()),
         ..HttpCaller::default()
     }
 }

@@ -27,7 +27,7 @@ use super::connect::{self, ConnectBody};
 use super::web::{self, WebBody};
 use super::{
     call::{answer, refused},
-    shutdown::ConnectionShutdown,
+    shutdown::{ConnectionShutdown, MaxAge},
     state::{ServerState, TonicService},
     tonic_service::{self, TonicServiceBody},
 };
@@ -211,7 +211,12 @@ impl ConnectionContext {
             ConnectionShutdown::of_unknown_peer(shared.admission.shutdown().0)
                 .ending_with(self.session.clone())
         } else {
-            ConnectionShutdown::new(shared.admission.shutdown().0, shared.max_age, patience)
+            let max_age = if self.callers.socket.is_irreplaceable {
+                MaxAge::default()
+            } else {
+                shared.max_age
+            };
+            ConnectionShutdown::new(shared.admission.shutdown().0, max_age, patience)
                 .ending_with(self.session.clone())
         }
     }

@@ -236,7 +236,7 @@ impl GrpcServer {
     /// Long-lived clients then notice changes of load balancers and DNS names. By default, connections have no maximum age.
     ///
     /// The age of each connection varies randomly by up to 10 %, so that connections that were opened together are not all replaced at the
-    /// same time.
+    /// same time. Standard input and output and other single streams have no maximum age, because their clients cannot reconnect.
     #[must_use]
     pub const fn max_connection_age(mut self, age: Duration) -> Self {
         self.max_age.age = Some(age);
@@ -275,7 +275,6 @@ impl GrpcServer {
     /// Panics if it is called outside of a tokio runtime.
     #[must_use]
     pub fn spawn(self, listener: impl Listener) -> GrpcHandle {
-        let local_addr = listener.local_addr();
         let security = Security {
             #[cfg(all(feature = "grpc-tls", not(feature = "grpc-web")))]
             tls: self.tls.clone(),
@@ -285,14 +284,20 @@ impl GrpcServer {
                 None => self.tls.clone(),
             },
         };
-        let shared = self.into_state();
-        let (stop, stopped) = oneshot::channel();
-        let accepting = accept_all(Arc::clone(&shared), security, listener, stopped);
+        let mut handle = GrpcHandle {
+            local_addr: listener.local_addr(),
+            ..self.without_listener()
+        };
+        handle.add(listener, security);
+        handle
+    }
+
+    pub(crate) fn without_listener(self) -> GrpcHandle {
         GrpcHandle {
-            shared,
-            local_addr,
-            accepting: platform::spawn(accepting),
-            stop,
+            shared: self.into_state(),
+            local_addr: None,
+            accepting: Vec::new(),
+            stops: Vec::new(),
         }
     }
 
@@ -346,9 +351,9 @@ impl GrpcServer {
 pub struct GrpcHandle {
     shared: Arc<ServerState>,
     local_addr: Option<SocketAddr>,
-    accepting: JoinHandle<()>,
-    /// Stops accepting connections. The value is the time at which calls in flight are aborted.
-    stop: oneshot::Sender<Instant>,
+    accepting: Vec<JoinHandle<()>>,
+    /// Each sender stops one listener. The value is the time at which calls in flight are aborted.
+    stops: Vec<oneshot::Sender<Instant>>,
 }
 
 impl GrpcHandle {
@@ -374,11 +379,27 @@ impl GrpcHandle {
     /// The shutdown continues if the future is dropped.
     pub async fn shutdown(self, grace: Duration) {
         let until = platform::after(Instant::now(), grace);
-        // Fails only if the task has panicked in the user's [`Listener`].
-        let _ = self.stop.send(until);
-        let _ = self.accepting.await;
+        for stop in self.stops {
+            // Fails only if the task has panicked in the user's [`Listener`].
+            let _ = stop.send(until);
+        }
+        for accepting in self.accepting {
+            let _ = accepting.await;
+        }
         self.shared.admission.drain(until);
         self.shared.admission.all_closed().await;
+    }
+
+    /// Serves a further listener within the same limits.
+    pub(crate) fn add_without_tls(&mut self, listener: impl Listener) {
+        self.add(listener, Security::default());
+    }
+
+    fn add(&mut self, listener: impl Listener, security: Security) {
+        let (stop, stopped) = oneshot::channel();
+        let accepting = accept_all(Arc::clone(&self.shared), security, listener, stopped);
+        self.accepting.push(platform::spawn(accepting));
+        self.stops.push(stop);
     }
 }
 

@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// TLS configuration of a server.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Security {
     #[cfg(feature = "grpc-tls")]
     pub(crate) tls: Option<ServerTls>,
@@ -197,7 +197,7 @@ where
         return Box::pin(http2::shake_hands(shared, io)).await.map(drop);
     }
     // Clients of Unix sockets have no host name to send, and may send the path of the socket instead.
-    let io = PathAuthority::new(io, matches!(peer, Peer::Unknown));
+    let io = PathAuthority::new(io, matches!(peer, Peer::Unknown | Peer::Local { .. }));
 
     platform::spawn(async move {
         tracing::debug!(%peer, "a connection was opened");

@@ -24,6 +24,8 @@ mod unsent;
 #[cfg(feature = "grpc-web")]
 mod web;
 
+#[cfg(unix)]
+pub(super) use self::listener::BACKLOG;
 pub(crate) use self::listener::bind;
 #[cfg(feature = "grpc-web")]
 pub use self::web::Origins;

@@ -1,12 +1,19 @@
-//! Wrappers for accepted sockets. They process the bytes of a connection before `h2` does.
+//! Wrappers for sockets. They process the bytes of a connection before `h2` does.
 
+mod byte_stream;
 mod forward_write;
+mod given;
 mod linger;
 mod path_authority;
 mod ping_ack;
 mod rewind;
 
+#[cfg(unix)]
+pub(super) use self::byte_stream::unix_socket;
+pub(crate) use self::byte_stream::{ByteStream, byte_stream};
 pub(super) use self::{
+    forward_write::forward_write,
+    given::GivenStream,
     linger::{LINGER, ReturnOnDrop, linger},
     path_authority::PathAuthority,
     ping_ack::DelayedPingAck,

@@ -35,6 +35,7 @@ pub(crate) fn shun(mut controller: Box<dyn Controller>, is_shunned: bool) {
 /// A threshold that QUIC cannot encode. It stands in for a downcast, which gives programs the inner controller.
 const MAKE_ROOM: u64 = u64::MAX;
 
+/// The same for [`shun`].
 const SHUN: u64 = MAKE_ROOM - 1;
 
 /// Wraps each controller of a factory.

@@ -28,8 +28,8 @@ pub(crate) struct Reminders {
     bypass: Option<AbortOnDropHandle<()>>,
     /// Whether the connection has ever had a path through a relay.
     had_relay: bool,
-    /// Whether this client avoids its direct paths in order to get that path back.
-    shuns_direct: bool,
+    /// Time until which this client avoids its direct paths in order to get that path back.
+    shuns_until: Option<Instant>,
     /// Number of the server's requests for a selection that were handled.
     requests: u64,
     /// Number of reminders without the expected effect.
@@ -66,12 +66,16 @@ impl Reminders {
         if is_direct && !is_silent && self.had_relay {
             let requests = dialled.map_or(0, |_| connection.stats().frame_rx.datagram);
             // During a download, only the server knows that the direct path is slow.
-            let shuns_direct = !has_relay && (self.shuns_direct || requests != self.requests);
-            if std::mem::replace(&mut self.shuns_direct, shuns_direct) != shuns_direct {
+            if !has_relay && requests != self.requests {
+                self.shuns_until = Some(Instant::now() + 3 * PAUSE);
+            }
+            if self.shuns_until.is_some() {
+                self.shuns_until
+                    .take_if(|it| has_relay || *it <= Instant::now());
                 let controllers = paths
                     .iter()
                     .filter_map(|it| connection.congestion_state(it.id()));
-                controllers.for_each(|it| shun(it, shuns_direct));
+                controllers.for_each(|it| shun(it, self.shuns_until.is_some()));
             }
             let rates = paths
                 .iter()

@@ -1,0 +1,24 @@
+//! Connections within one machine: local sockets, child processes, and byte streams of the program.
+//!
+//! This module only opens the streams. They carry the same HTTP/2 as TCP does, through the same client and server.
+
+mod child;
+#[cfg(windows)]
+mod named_pipe;
+mod single;
+mod stdio;
+mod stray_output;
+mod target;
+#[cfg(unix)]
+mod unix_socket;
+
+#[cfg(windows)]
+use self::named_pipe as system;
+#[cfg(unix)]
+use self::unix_socket as system;
+pub(crate) use self::{
+    single::SingleConnection,
+    stdio::take_stdio,
+    system::LocalListener,
+    target::{LocalTarget, socket_path},
+};

@@ -1,0 +1,130 @@
+//! [`GivenStream`]: an open stream that the program has given to a server, and the connections on it.
+//!
+//! A serial line outlives the programs at its ends. It can hold the bytes of earlier connections, and only a new preface shows that a
+//! client has restarted.
+
+use std::{
+    any::Any,
+    io, mem,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf as _, BytesMut};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, ReadBuf},
+    sync::oneshot,
+};
+
+use super::{byte_stream::ByteStream, forward_write::forward_write};
+use crate::{
+    text::warn,
+    transport::grpc::http2::{FrameScanner, PREFACE},
+};
+
+pub(crate) struct GivenStream<I = ByteStream> {
+    io: I,
+    unread: BytesMut,
+    /// `None` until the connection has read its preface.
+    frames: Option<FrameScanner>,
+    /// Returns the stream to its listener.
+    back: Option<oneshot::Sender<GivenStream>>,
+    _guard: Box<dyn Send>,
+}
+
+impl GivenStream {
+    /// `guard` is dropped together with the stream.
+    pub(crate) fn new(io: ByteStream, guard: Box<dyn Send>) -> Self {
+        Self {
+            io,
+            unread: BytesMut::new(),
+            frames: None,
+            back: None,
+            _guard: guard,
+        }
+    }
+
+    /// Returns the stream of the program, if an accepted connection uses one.
+    pub(crate) fn of(io: &dyn Any) -> Option<&ByteStream> {
+        let accepted: &dyn Any = &**io.downcast_ref::<ByteStream>()?;
+        accepted.downcast_ref().map(|it: &Self| &it.io)
+    }
+
+    /// Skips to the newest preface. Returns `false` at the end of the stream.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub(crate) async fn find_client(&mut self) -> io::Result<bool> {
+        let mut has_warned = false;
+        loop {
+            let (all, starts) = (&self.unread, 0..self.unread.len());
+            let found = starts.clone().rfind(|at| all[*at..].starts_with(PREFACE));
+            let skipped = found.unwrap_or_else(|| {
+                starts
+                    .take_while(|at| !PREFACE.starts_with(&all[*at..]))
+                    .count()
+            });
+            if skipped > 0 && !mem::replace(&mut has_warned, true) {
+                let text = String::from_utf8_lossy(&all[..skipped.min(MAX_SHOWN_BYTES)]);
+                warn(&format!(
+                    "skipping input that does not begin a gRPC connection: {text:?}"
+                ));
+            }
+            self.unread.advance(skipped);
+            self.unread.reserve(READ_BYTES);
+            if found.is_some() || self.io.read_buf(&mut self.unread).await? == 0 {
+                return Ok(found.is_some());
+            }
+        }
+    }
+
+    /// Begins a connection. The receiver gets the stream back if another connection begins on it.
+    pub(crate) fn lend(mut self) -> (ByteStream, oneshot::Receiver<Self>) {
+        let (back, returned) = oneshot::channel();
+        (self.back, self.frames) = (Some(back), None);
+        (Box::new(self), returned)
+    }
+}
+
+impl AsyncRead for GivenStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (this, before) = (self.get_mut(), out.filled().len());
+        match this.unread.len().min(out.remaining()) {
+            0 => ready!(Pin::new(&mut this.io).poll_read(cx, out))?,
+            bytes => out.put_slice(&this.unread.split_to(bytes)),
+        }
+        let mut rest = &out.filled()[before..];
+        // As the start of a frame, this letter would mean a length above `MAX_FRAME_BYTES`.
+        while rest.first().is_some_and(|it| {
+            *it != PREFACE[0]
+                || !this
+                    .frames
+                    .as_ref()
+                    .is_some_and(FrameScanner::is_between_frames)
+        }) {
+            rest = &rest[this.frames.get_or_insert_default().advance(rest).1..];
+        }
+        if let Some(back) = this.back.take_if(|_| !rest.is_empty()) {
+            this.unread = rest.iter().chain(&this.unread).collect();
+            out.set_filled(out.filled().len() - rest.len());
+            // The old connection reads an end, and none of its responses can reach the new client.
+            let _ = back.send(mem::replace(
+                this,
+                Self::new(Box::new(tokio::io::empty()), Box::new(())),
+            ));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+forward_write!(GivenStream);
+
+/// Length of the skipped input in the warning.
+const MAX_SHOWN_BYTES: usize = 80;
+
+/// Size of the input buffer of a terminal on Linux.
+const READ_BYTES: usize = 4096;

@@ -1,0 +1,124 @@
+//! Local sockets and child processes as targets, and one server on all transports.
+
+use blixard_harness::{secrets::Secrets, tools::find};
+use blixard_rpc::{
+    Code, Router, connect,
+    middleware::Caller,
+    serve,
+    transport::grpc::{GrpcServer, ServerTls},
+};
+
+use crate::user::User;
+
+/// Connects its standard input and output to the socket, as `ssh -W` does.
+const BRIDGE: &str = "import os, select, socket
+server = socket.socket(socket.AF_UNIX)
+server.connect('app.sock')
+other = {0: server.fileno(), server.fileno(): 1}
+while data := os.read(end := select.select(other, [], [])[0][0], 4096):
+    os.write(other[end], data)";
+
+const GREET: &str = r#"foreign.v1.Probe/Greet -d '{"name": "Ada"}'"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_take_local_sockets_and_children() {
+    let mut user = User::new();
+    user.write("a bridge.py", BRIDGE);
+    user.set("XDG_RUNTIME_DIR", user.path("").display());
+    user.serve(
+        serve(user.router())
+            .local(user.path("app.sock"))
+            .inspect(|_: &Caller<'_>| Ok(())),
+    )
+    .await;
+    user.ok("chmod 700 . && blixard target add saved local:app")
+        .await;
+    for target in ["local:app", r#"--exec "python3 'a bridge.py'""#] {
+        assert!(
+            user.ok(&format!("blixard list {target}"))
+                .await
+                .contains("Probe")
+        );
+        assert!(
+            user.ok(&format!("blixard inspect {target}"))
+                .await
+                .contains(" of user ")
+        );
+        let _proxy = user
+            .start("PROXY", &format!("blixard proxy {target} --listen 0"))
+            .await;
+        let _expose = user
+            .start(
+                "EXPOSED",
+                &format!("blixard expose {target} --bind 127.0.0.1:0"),
+            )
+            .await;
+        for target in [target, "$PROXY", "$EXPOSED"] {
+            assert!(
+                user.ok(&format!("blixard call {target} {GREET}"))
+                    .await
+                    .contains("Ada")
+            );
+        }
+    }
+    for target in [
+        "$TICKET",
+        "$URL",
+        "saved",
+        "local:./app.sock",
+        "unix:app.sock",
+    ] {
+        user.ok(&format!("blixard call {target} {GREET}")).await;
+    }
+    user.fails("blixard list --exec 'echo Welcome'", 3, "Welcome")
+        .await;
+    user.fails("blixard list --exec ''", 2, "needs a command")
+        .await;
+    if find("PYTHON_WITH_GRPC", "python/bin/python").is_some() {
+        let stock = "import grpc; print(grpc.insecure_channel('unix:app.sock').unary_unary('/foreign.v1.Probe/Greet')(b''))";
+        assert!(
+            user.ok(&format!("python -c \"{stock}\""))
+                .await
+                .contains("Hello")
+        );
+    }
+}
+
+#[tokio::test]
+async fn tls_applies_only_to_tcp() {
+    let (mut user, secrets) = (User::new(), Secrets::new());
+    let [alone, beside_tcp] = [(); 2].map(|()| {
+        let tls = ServerTls::new(secrets.server.certificate(), secrets.server.key()).unwrap();
+        serve(user.router())
+            .local(user.path("app.sock"))
+            .grpc_server(|it| GrpcServer::new(it).tls(tls))
+    });
+    assert!(
+        alone
+            .spawn()
+            .await
+            .unwrap_err()
+            .message()
+            .contains("no TLS")
+    );
+    user.serve(beside_tcp).await;
+    user.ok("blixard list local:./app.sock && ! blixard list $URL")
+        .await;
+}
+
+#[tokio::test]
+async fn offers_are_refused() {
+    for connecting in [
+        connect("local:./app.sock"),
+        connect("local:./a.sock, local:./b.sock"),
+        connect("guest").stream(tokio::io::empty()),
+        connect("worker").child(std::process::Command::new("true")),
+    ] {
+        let status = connecting.lazy().offer(Router::new()).await.unwrap_err();
+        assert!(
+            status.code() == Code::InvalidArgument
+                && status.message().contains("`offer` needs iroh"),
+            "{status}"
+        );
+    }
+}
