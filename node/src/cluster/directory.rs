@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Channel, Code, Result, Status};
+use blixard_rpc::{Channel, Code, Result, Status, runner::Transport};
 use blixard_services::node::{NodeHealth as _, NodeHealthClient};
 
 use super::dialler::Dialler;
@@ -99,6 +99,35 @@ impl Directory {
         };
         let answer = NodeHealthClient::new(channel).with(within).check().await;
         !answer.is_err_and(|it| matches!(it.code(), Code::Unavailable | Code::DeadlineExceeded))
+    }
+
+    /// Returns whether a transport reaches a node at the address in `to`, but not at the address in `from`. The node proves its key there.
+    pub(crate) async fn has_moved(&self, from: &MemberSettings, to: &MemberSettings) -> bool {
+        // iroh also finds a member at an address from which it has called, so gRPC needs its own test.
+        for (over, differs) in [
+            (Transport::Grpc, from.grpc != to.grpc),
+            (Transport::Iroh, from.iroh != to.iroh),
+        ] {
+            if differs
+                && self.answers_over(from, over).await == Some(false)
+                && self.answers_over(to, over).await == Some(true)
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns `None` if this node or the member lacks the transport.
+    async fn answers_over(&self, member: &MemberSettings, over: Transport) -> Option<bool> {
+        let health = NodeHealthClient::new(self.0.dialler.connect_over(member, over).ok()?);
+        let answer = health.with(self.0.replica.patience()).check().await;
+        Some(!answer.is_err_and(|it| {
+            matches!(
+                it.code(),
+                Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated
+            )
+        }))
     }
 
     /// Returns the description of a member in the configuration file.

@@ -401,13 +401,21 @@ impl ClusterHost {
         let mut dismissed = self.dismissed.subscribe();
         let admission = self.parts.admissions.current().await?;
         let id = new.id;
-        let Some(node) = self.without_token(new, &admission)? else {
+        let Some(mut node) = self.without_token(new, &admission)? else {
             return self.enter(id).await;
         };
         let (membership, is_new) = (self.parts.replica.membership(), !self.is_voter(id));
         let is_dismissed = async { while dismissed.recv().await.is_ok_and(|it| it != id) {} };
+        let add = async {
+            if new.key.is_empty()
+                && let Some(moved) = self.moved(id, &node).await
+            {
+                node = moved;
+            }
+            self.add_to_raft(id, peers::info(&node)).await
+        };
         let added = tokio::select! {
-            added = self.add_to_raft(id, peers::info(&node)) => added,
+            added = add => added,
             // The operation outlives its caller, and must not undo a later command.
             () = is_dismissed => {
                 // Waits for a change of the members that was just proposed.
@@ -434,6 +442,19 @@ impl ClusterHost {
             Ok(is_new)
         });
         granted.await
+    }
+
+    /// Returns the record of a former member with its addresses from the configuration file, if the node answers only there. The cluster
+    /// may have removed the node before it has recorded a repair of the addresses.
+    async fn moved(&self, id: u64, node: &Record) -> Option<Record> {
+        let directory = &self.parts.directory;
+        let recorded = MemberSettings::of(id, &peers::info(node))?;
+        let configured = directory
+            .configured(id)
+            .filter(|it| it.key == recorded.key && !directory.has_id(id))?;
+        let NewMember { iroh, grpc, .. } = peers::described(configured);
+        let has_moved = directory.has_moved(&recorded, configured).await;
+        has_moved.then(|| node.clone().with("iroh", iroh).with("grpc", grpc))
     }
 
     async fn add_to_raft(&self, id: u64, info: MemberInfo) -> Result<()> {

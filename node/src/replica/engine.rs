@@ -295,9 +295,10 @@ impl Replica {
         (2 * self.transport.config().election_timeout).max(Duration::from_secs(2))
     }
 
-    /// Stops or resumes the elections and the heartbeats of a node that the cluster has removed.
+    /// Stops or resumes the elections, heartbeats and inquiries of a node that the cluster has removed.
     pub(crate) fn set_removed(&self, is_removed: bool) {
         self.is_removed.store(is_removed, Ordering::Relaxed);
+        self.membership.set_removed(is_removed);
         self.raft.runtime_config().elect(!is_removed);
         self.raft.runtime_config().heartbeat(!is_removed);
     }

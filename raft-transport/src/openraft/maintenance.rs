@@ -52,7 +52,7 @@ where
         tokio::select! {
             biased;
             _ = join(self.end_doubt(), self.follow(is_sure.then_some(true), roster)) => {}
-            () = exchange(&self.raft, &self.transport, &heard) => {}
+            () = exchange(&self.raft, &self.transport, &heard, self.is_removed.subscribe()) => {}
             () = self.watch_progress() => {}
         }
     }

@@ -54,6 +54,7 @@ where
     pub(super) turn: Arc<Mutex<()>>,
     /// The recorded information about members, and the information that replaces it on this member.
     pub(super) redirected: watch::Sender<BTreeMap<MemberId, (MemberInfo, MemberInfo)>>,
+    pub(super) is_removed: watch::Sender<bool>,
 }
 
 /// Role of a member, and the information about it.
@@ -82,6 +83,7 @@ where
             folder: None,
             turn: Arc::default(),
             redirected: watch::Sender::default(),
+            is_removed: watch::Sender::default(),
         }
     }
 
@@ -300,6 +302,13 @@ where
         )
         .await
         .map(drop)
+    }
+
+    /// Notes that the cluster has removed this member, although its own log still lists it. [`maintain`](Self::maintain) then stops
+    /// asking the others for new members.
+    #[doc(hidden)]
+    pub fn set_removed(&self, is_removed: bool) {
+        self.is_removed.send_replace(is_removed);
     }
 
     /// Makes this member call another one at the addresses in `to`.
@@ -640,6 +649,7 @@ where
             folder: self.folder.clone(),
             turn: Arc::clone(&self.turn),
             redirected: self.redirected.clone(),
+            is_removed: self.is_removed.clone(),
         }
     }
 }

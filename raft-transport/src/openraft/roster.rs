@@ -31,6 +31,7 @@ pub(super) async fn exchange<C, SM>(
     raft: &Raft<C, SM>,
     transport: &Transport,
     heard: &watch::Sender<Roster>,
+    is_removed: watch::Receiver<bool>,
 ) where
     C: StandardMembership<Node: MemberNode>,
     SM: RaftStateMachine<C>,
@@ -59,7 +60,8 @@ pub(super) async fn exchange<C, SM>(
         );
         let mut roster = heard.borrow().clone();
         // A node outside of a cluster asks only when a stranger calls, who may be its first leader.
-        if !observed.progress().has_majority() && (is_member || strangers > before) {
+        let is_inside = is_member && !*is_removed.borrow();
+        if !observed.progress().has_majority() && (is_inside || strangers > before) {
             let known = transport.members().into_iter().map(|it| it.id());
             // A removed member may still be configured, but is no longer trusted.
             let trusted = known

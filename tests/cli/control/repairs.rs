@@ -388,6 +388,35 @@ async fn a_cluster_survives_new_addresses_and_the_loss_of_its_administrator() {
         .await;
 }
 
+#[tokio::test]
+async fn a_removed_node_falls_silent_and_returns_at_its_repaired_address() {
+    let Some(mut site) = Site::new(3).await else {
+        return;
+    };
+    site.kill(3).await;
+    set_address(3, 9);
+    for id in 1..=3 {
+        site.ok(&format!(
+            "cd c/node-{id} && blixard node repair addresses node.toml 3=10.42.3.9"
+        ))
+        .await;
+    }
+    for id in [1, 2] {
+        site.restart(id, "true").await;
+    }
+    site.until("blixard member rm 3").await;
+    site.up(3).await;
+    site.until("grep 'was removed from its cluster' 3.log")
+        .await;
+    // A member without a leader asks the others once a second.
+    site.until(
+        "before=$(grep -c PreVote 1.log; sleep 2) && [ $(grep -c PreVote 1.log) = $before ]",
+    )
+    .await;
+    site.until("blixard member add 3 && blixard member ls | grep https://10.42.3.9")
+        .await;
+}
+
 /// Kills each command at each of its calls that change a file.
 #[tokio::test]
 async fn an_offline_repair_can_be_killed_and_repeated() {

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use blixard_rpc::{Code, Context, Result, runner::Transport};
+use blixard_rpc::{Context, Result};
 use blixard_services::auth::Role;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::super::{
-    api::{Control as _, ControlClient},
-    shared::Shared,
-};
+use super::super::{api::Control as _, shared::Shared};
 use crate::{
     cluster::{admission::Record, admission_store::AdmissionStore, gate::Gate, peers::check_key},
     config::MemberSettings,
@@ -39,36 +36,11 @@ async fn find(shared: &Shared, used: MemberSettings) -> Option<()> {
     } else {
         &recorded
     };
-    // iroh also finds a member at an address from which it has called, so gRPC needs its own test.
-    for (over, differs) in [
-        (Transport::Grpc, used.grpc != other.grpc),
-        (Transport::Iroh, used.iroh != other.iroh),
-    ] {
-        if differs
-            && answers(shared, &used, over).await == Some(false)
-            && answers(shared, other, over).await == Some(true)
-        {
-            tracing::warn!(kind = "member", member = id, iroh = ?other.iroh, grpc = ?other.grpc, "a member answers at another address");
-            membership.redirect(id, other.info());
-            break;
-        }
+    if shared.directory.has_moved(&used, other).await {
+        tracing::warn!(kind = "member", member = id, iroh = ?other.iroh, grpc = ?other.grpc, "a member answers at another address");
+        membership.redirect(id, other.info());
     }
     Some(())
-}
-
-/// Returns `None` if this node or the member lacks the transport.
-async fn answers(shared: &Shared, member: &MemberSettings, over: Transport) -> Option<bool> {
-    let channel = shared.directory.dialler().connect_over(member, over).ok()?;
-    let answer = ControlClient::new(channel)
-        .with(shared.replica.patience())
-        .leader()
-        .await;
-    Some(!answer.is_err_and(|it| {
-        matches!(
-            it.code(),
-            Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated
-        )
-    }))
 }
 
 /// Returns the name that marks an administrator in the access file as one of the whole cluster.
