@@ -55,9 +55,14 @@ impl Folders {
         }
     }
 
-    /// Checks the data folder and the image folders. A folder without a note is accepted, and gets one.
+    /// Checks the data folder and the image folders.
     pub(crate) fn check(&self) -> Result<(), String> {
-        self.check_data()?;
+        self.check_data().and_then(|()| self.check_images())
+    }
+
+    /// Checks the image folders against the notes in the data folder, which must have passed its check. A folder without a note is
+    /// accepted, and gets one.
+    pub(crate) fn check_images(&self) -> Result<(), String> {
         let file = self.data.join(NOTES);
         for (folder, accepted) in lock(&self.images).iter_mut() {
             let notes = small_file::read_to_string(&file).unwrap_or_default();

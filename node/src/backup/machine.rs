@@ -72,8 +72,12 @@ impl RestoreMachine {
             _ => by_free_memory(admin, nodes).await,
         };
         let name = &wanted.vm.name;
-        let created = create_on_any(admin, &nodes, &wanted, Some(&saved)).await;
-        if created.is_err() && self.continues {
+        let refusal = format!("{name} was not restored");
+        let status = match create_on_any(admin, &nodes, &wanted, Some(&saved), &refusal).await {
+            Ok(restored) => return Ok((restored, saved.created)),
+            Err(error) => error.downcast::<Status>()?,
+        };
+        if self.continues {
             let is_result = |it: &Placed| {
                 it.fate == Fate::Kept
                     && nodes.contains(&it.node)
@@ -83,14 +87,12 @@ impl RestoreMachine {
                 return Ok((earlier, saved.created));
             }
         }
-        match created {
-            Ok(Ok(restored)) => Ok((restored, saved.created)),
-            Ok(Err(problems)) => Err(format!("{name} was not restored:{problems}").into()),
-            Err(status) if status.code() == Code::AlreadyExists => Err(format!(
+        match status.code() {
+            Code::AlreadyExists => Err(format!(
                 "the name {name} is in use: restore beside that machine with `--as NAME`, or first run \
                  `blixard vm delete {name}`; no machine was overwritten"
             ).into()),
-            Err(status) => Err(status.into()),
+            _ => Err(status),
         }
     }
 
@@ -124,7 +126,8 @@ impl RestoreMachine {
     }
 }
 
-/// Creates a machine on the first of `nodes` that takes it, or returns their refusals. Fails if the name is in use.
+/// Creates a machine on the first of `nodes` that takes it. Fails with a [`Status`] if the name is in use, and with `refusal` and
+/// the reasons of the nodes if none takes the machine.
 ///
 /// Nodes without the bridge or the addresses of the machine come last. It starts there after an edit.
 pub(super) async fn create_on_any(
@@ -132,7 +135,8 @@ pub(super) async fn create_on_any(
     nodes: &[u64],
     wanted: &Placed,
     saved: Option<&Saved>,
-) -> Result<Result<Placed, String>, Status> {
+    refusal: &str,
+) -> Result<Placed, Failure> {
     let (mut ranked, mut problems) = (Vec::new(), String::new());
     for node in nodes {
         let (control, vms) = (
@@ -166,15 +170,15 @@ pub(super) async fn create_on_any(
         let status = match created {
             // A node of 0.1.1 answers with the hardware of the request.
             Ok(new) => {
-                return Ok(Ok(Placed {
+                return Ok(Placed {
                     hardware: vms.get_hardware(new.vm.name.clone()).await?.hardware,
                     ..new
-                }));
+                });
             }
             Err(status) => status,
         };
         let why = match status.code() {
-            Code::AlreadyExists => return Err(status),
+            Code::AlreadyExists => return Err(status.into()),
             Code::Unimplemented => "it needs an upgrade for this command",
             _ => status.message(),
         };
@@ -185,5 +189,5 @@ pub(super) async fn create_on_any(
     if problems.is_empty() {
         problems += " no selected node answers and runs machines";
     }
-    Ok(Err(problems))
+    Err(format!("{refusal}:{problems}").into())
 }

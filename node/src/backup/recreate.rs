@@ -4,7 +4,10 @@ use std::{path::Path, time::Duration};
 
 use blixard_rpc::{Code, Context, Status, status::OneLine};
 use blixard_services::vm::{Hardware, Network, Vm, VmState, Vms as _, VmsClient};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, sleep},
+};
 
 use super::{disk_files::DiskFiles, machine::create_on_any, saved::Saved};
 use crate::{
@@ -41,9 +44,10 @@ pub async fn recreate_with(
     backup: Option<&Path>,
     files: &DiskFiles,
 ) -> Result<(u64, Vm, Vec<String>), Failure> {
-    let began = Instant::now();
+    // Reading the archive can take minutes, so all attempts share the result.
+    let (began, found) = (Instant::now(), OnceCell::new());
     loop {
-        match attempt(admin, name, chosen, backup, files).await {
+        match attempt(admin, name, chosen, backup, &found, files).await {
             // The node of an interrupted command is about to report its machine, or to free the name.
             Err(error)
                 if error.downcast_ref().map(Status::code) == Some(Code::AlreadyExists)
@@ -61,12 +65,18 @@ async fn attempt(
     name: &str,
     chosen: &[u64],
     backup: Option<&Path>,
+    found: &OnceCell<Saved>,
     files: &DiskFiles,
 ) -> Result<(u64, Vm, Vec<String>), Failure> {
     let known = admin.records(Some(name)).await?;
     let work = recreation(name, &known)?;
     let saved = match backup {
-        Some(path) => Some(find(path, name, &known).await?),
+        Some(path) => Some(
+            found
+                .get_or_try_init(|| find(path, name, &known))
+                .await?
+                .clone(),
+        ),
         None => None,
     };
     let (mut wanted, nodes) = match work {
@@ -96,7 +106,10 @@ async fn attempt(
             None => wanted.hardware.with_network(Network::Isolated),
         };
     }
-    let new = create_on_any(admin, &nodes, &wanted, saved.as_ref()).await?.map_err(|problems| format!("no node can create {name}; a node needs its kernel, its disks and its base images (`blixard image share`):{problems}"))?;
+    let refusal = format!(
+        "no node can create {name}; a node needs its kernel, its disks and its base images (`blixard image share`)"
+    );
+    let new = create_on_any(admin, &nodes, &wanted, saved.as_ref(), &refusal).await?;
     let mut losses = losses(
         &new.vm,
         new.node,

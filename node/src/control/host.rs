@@ -133,14 +133,6 @@ impl ControlHost {
             .audit(self.gate.key_of(cx.peer()).as_deref(), what);
     }
 
-    /// Checks that this member has a current copy of the cluster's data.
-    fn check_current(&self) -> Result<()> {
-        self.shared
-            .leader()
-            .map(drop)
-            .ok_or_else(|| Status::unavailable("this node knows no leader"))
-    }
-
     fn vm_host(&self) -> Result<&VmHost<Qemu>> {
         self.machines
             .as_ref()
@@ -377,7 +369,7 @@ impl Control for ControlHost {
 
     async fn credentials(&self, certificate: String, early: bool) -> Result<Credentials> {
         if self.shared.is_formed() {
-            self.check_current()?;
+            self.shared.check_current()?;
         }
         let (authorities, certificate) = self
             .certificates

@@ -200,7 +200,7 @@ async fn step(shared: &Shared, own: OwnReport<'_>, mut plan: Plan) -> Plan {
     let mut first_failure = None;
     let observed = loop {
         let (began, before) = (Instant::now(), answered(reports(shared, own).await));
-        let observed = observe(shared, own, plan.revision, moving).await;
+        let observed = observe(shared, own, plan.revision, moving, before.clone()).await;
         // A restart breaks connections and fails calls on any transport. The step is then observed again.
         if observed.is_ok()
             || first_failure.get_or_insert_with(Instant::now).elapsed() > MAX_UNREST
@@ -227,16 +227,20 @@ async fn step(shared: &Shared, own: OwnReport<'_>, mut plan: Plan) -> Plan {
     plan
 }
 
-/// Returns the figures of a step, or the reason to go back.
+/// Returns the figures of a step, or the reason to go back. `first` has the reports from the start of the step.
 async fn observe(
     shared: &Shared,
     own: OwnReport<'_>,
     revision: u64,
     moving: &mut Move,
+    first: ByMember<Report>,
 ) -> Result<String, String> {
-    let (began, mut was_worse) = (Instant::now(), false);
+    let (began, mut was_worse, mut first) = (Instant::now(), false, Some(first));
     loop {
-        let before = answered(reports(shared, own).await);
+        let before = match first.take() {
+            Some(first) => first,
+            None => answered(reports(shared, own).await),
+        };
         if let Some((id, _)) = before.iter().find(|it| it.1.plan.revision < revision) {
             if began.elapsed() > 5 * shared.replica.patience() {
                 return Err(format!("node {id} has not received the step"));

@@ -48,6 +48,13 @@ impl Shared {
         leader.filter(|_| self.replica.leader_while_blocked().is_none())
     }
 
+    /// Checks that this member has a current copy of the cluster's data.
+    pub(super) fn check_current(&self) -> Result<()> {
+        self.leader()
+            .map(drop)
+            .ok_or_else(|| Status::unavailable("this node knows no leader"))
+    }
+
     /// Fails if this node has learnt that a recovery has replaced its cluster.
     pub(super) fn check_generation(&self) -> Result<()> {
         self.generation.term().map_or(Ok(()), |_| {

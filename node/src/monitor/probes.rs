@@ -81,8 +81,9 @@ pub(crate) fn watch_storage(
     let folders = Patient::new(move || {
         let (folders, replica) = (Arc::clone(&folders), Arc::clone(&replica));
         spawn_blocking(move || {
-            replica.set_detached(folders.check_data().err());
-            folders.check().err()
+            let detached = folders.check_data().err();
+            replica.set_detached(detached.clone());
+            detached.or_else(|| folders.check_images().err())
         })
     });
     let disks = machines.map(|host| {

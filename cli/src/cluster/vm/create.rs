@@ -97,6 +97,7 @@ impl Create {
             ..VmSpec::default()
         };
         let (vms, name) = (VmsClient::new(nodes.channel(node)), self.name.name);
+        let mut is_old_node = false;
         let created = match vms
             .create_with_hardware(
                 name.clone(),
@@ -108,17 +109,14 @@ impl Create {
         {
             // A node up to 0.1.1 creates an isolated machine, which the edit below completes.
             Err(status) if status.code() == Code::Unimplemented => {
-                vms.create(name, spec, Change::default()).await.map(|it| {
-                    (
-                        it.vm,
-                        it.changed,
-                        matches!(self.network, Some(NetworkKind::Nat)),
-                    )
-                })
+                is_old_node = true;
+                vms.create(name, spec, Change::default())
+                    .await
+                    .map(|it| (it.vm, it.changed))
             }
-            created => created.map(|it| (it.vm, it.changed, !it.changed && !self.port.is_empty())),
+            created => created.map(|it| (it.vm, it.changed)),
         };
-        let (vm, is_new, lacks_network) = created.map_err(|it| of_node(node, it))?;
+        let (vm, is_new) = created.map_err(|it| of_node(node, it))?;
         if is_new && known.iter().any(|it| it.fate == Fate::Lost) {
             let warning = "the new machine replaces a lost one; `blixard vm restore` reads its data from a backup";
             nodes.output.aside(
@@ -127,7 +125,15 @@ impl Create {
             );
         }
         let mut machine = Machine::new(nodes, node, vm);
-        if lacks_network || !is_new && (self.network.is_some() || hardware.needs_check()) {
+        let needs_edit = if is_new {
+            is_old_node && matches!(self.network, Some(NetworkKind::Nat))
+        } else {
+            // An existing machine has kept its network and the addresses of its ports.
+            self.network.is_some()
+                || hardware.needs_check()
+                || !is_old_node && !self.port.is_empty()
+        };
+        if needs_edit {
             machine.vm = machine
                 .edit(machine.vm.spec.clone(), hardware.clone())
                 .await?;

@@ -34,9 +34,7 @@ pub(crate) async fn verdict(
             ..Removal::default()
         });
     }
-    shared
-        .leader()
-        .ok_or_else(|| Status::unavailable("this node knows no leader"))?;
+    shared.check_current()?;
     let (term, index) = shared.replica.position();
     let answer = |is_member, is_lost| {
         Ok(Removal {

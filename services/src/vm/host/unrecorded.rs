@@ -77,8 +77,8 @@ impl<H: Hypervisor> VmHost<H> {
                     return None;
                 }
                 let folder = shared.hypervisor.folder_of(&id)?;
-                let described = description::read(&folder)
-                    .filter(|it| recorded.is_none() && it.uuid == id.uuid.to_string());
+                let described =
+                    description::read(&folder, &id.uuid.to_string()).filter(|_| recorded.is_none());
                 stray(id, process, &folder, described)
             });
             strays.collect()
@@ -113,8 +113,7 @@ impl<H: Hypervisor> VmHost<H> {
         let described = shared
             .hypervisor
             .folder_of(&id)
-            .and_then(|it| description::read(&it))
-            .filter(|it| it.uuid == uuid);
+            .and_then(|it| description::read(&it, uuid));
         let mut record = described.ok_or_else(|| {
             Status::not_found(format!(
                 "the settings of {name} are lost: see `blixard vm ls`"

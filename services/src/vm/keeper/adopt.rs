@@ -13,8 +13,8 @@ impl<H: Hypervisor> Keeper<H> {
     pub(super) async fn catch_up(&self) {
         let (folder, record) = (self.shared.hypervisor.folder_of(&self.id), self.record());
         let described = folder
-            .and_then(|it| description::read(&it))
-            .filter(|it| it.uuid == record.uuid && record.life.migration.is_none());
+            .and_then(|it| description::read(&it, &record.uuid))
+            .filter(|_| record.life.migration.is_none());
         if let Some(described) = described
             && self
                 .shared

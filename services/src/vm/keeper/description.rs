@@ -27,12 +27,13 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
     Ok(fs::rename(new, path)?)
 }
 
-/// Returns the record of a stopped machine with the described settings.
-pub(crate) fn read(folder: &Path) -> Option<Record> {
+/// Returns the record of a stopped machine with the described settings, unless the folder describes another machine.
+pub(crate) fn read(folder: &Path, uuid: &str) -> Option<Record> {
     read_record(&TransferRecord {
         record: small_file::read(folder.join(FILE)).ok()?.into(),
     })
     .ok()
+    .filter(|it| it.uuid == uuid)
 }
 
 const FILE: &str = "machine";

@@ -325,7 +325,6 @@ mod tests {
         async fn request(&self, request: CompletedRequest) -> Result<()>;
     }
 
-    /// Later releases must read the records of this one, and earlier releases the records of later ones.
     #[test]
     fn only_an_older_record_takes_the_settings_beside_its_disks() {
         let first = Record::new("a".to_owned(), VmSpec::default(), SystemTime::UNIX_EPOCH);
@@ -344,6 +343,7 @@ mod tests {
         }
     }
 
+    /// Later releases must read the records of this one, and earlier releases the records of later ones.
     #[test]
     fn the_fields_of_stored_records_keep_their_numbers_and_types() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/stored/vm");

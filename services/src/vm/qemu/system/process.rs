@@ -129,18 +129,10 @@ pub(crate) fn all() -> impl Iterator<Item = u32> {
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
 }
 
-/// Returns all processes that have these two consecutive arguments.
-pub(crate) fn with_arguments(first: &str, second: &str) -> Vec<u32> {
+/// Returns all processes in whose command line `value` follows `option`.
+pub(crate) fn with_arguments(option: &str, value: &str) -> Vec<u32> {
     all()
-        .filter(|pid| {
-            let Ok(arguments) = fs::read(format!("/proc/{pid}/cmdline")) else {
-                return false;
-            };
-            let arguments: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
-            arguments
-                .windows(2)
-                .any(|pair| pair == [first.as_bytes(), second.as_bytes()])
-        })
+        .filter(|pid| argument(*pid, option).is_some_and(|it| it == value))
         .collect()
 }
 
