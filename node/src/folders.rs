@@ -65,7 +65,10 @@ impl Folders {
     pub(crate) fn check_images(&self) -> Result<(), String> {
         let file = self.data.join(NOTES);
         for (folder, accepted) in lock(&self.images).iter_mut() {
-            let notes = small_file::read_to_string(&file).unwrap_or_default();
+            let notes = match small_file::read_to_string(&file) {
+Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+notes => notes.map_err(|error| format!("{} cannot be read: {error}; repair it, or mount the image folder and delete this file", file.display()))?,
+};
             let found = fs::metadata(&folder).ok().map(|it| file_identity(&it));
             match judge(
                 noted(&notes, folder),
@@ -186,6 +189,15 @@ mod tests {
         ] {
             assert_eq!(judge(noted, label, accepted, found), verdict, "{case}");
         }
+    }
+
+    #[test]
+    fn unreadable_notes_accept_no_folder() {
+        let [data, images] = ["notes", "noted"].map(blixard_harness::folder::Folder::new);
+        let folders = Folders::new(data.path(), vec![images.path().to_owned()]);
+        fs::write(data.path().join(NOTES), b"\xff").unwrap();
+        assert!(folders.check().unwrap_err().contains("cannot be read"));
+        assert_eq!(label(images.path()), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! belongs to an earlier generation. Nodes of all releases report their terms, so clients recognise all of them.
 
 use std::{
-    fs,
+    fs, io,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
@@ -21,15 +21,28 @@ pub(crate) struct Generation {
 }
 
 impl Generation {
-    pub(crate) fn open(folder: &Path) -> Self {
+    /// Fails if the file exists but is unusable, because its owner would then accept the members from before the recovery.
+    pub(crate) fn open(folder: &Path) -> Result<Self, String> {
         let file = folder.join("generation");
-        let term = small_file::read_to_string(&file)
-            .ok()
-            .and_then(|it| it.trim_start_matches('\u{feff}').trim().parse().ok());
-        Self {
+        let term = match small_file::read_to_string(&file) {
+            Ok(text) => text
+                .trim_start_matches('\u{feff}')
+                .trim()
+                .parse()
+                .map_err(|_| "it contains no term".to_owned()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            Err(error) => Err(error.to_string()),
+        };
+        let name = file.display();
+        let term = term.map_err(|why| {
+            format!(
+                "{name} cannot be read: {why}; repair it, or delete it to forget the last recovery"
+            )
+        })?;
+        Ok(Self {
             file,
-            term: AtomicU64::new(term.unwrap_or_default()),
-        }
+            term: AtomicU64::new(term),
+        })
     }
 
     /// Returns a term of the generation, unless no recovery is known.
@@ -78,6 +91,16 @@ pub(crate) const fn is_earlier(term: u64, other: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_damaged_file_does_not_undo_a_recovery() {
+        let folder = blixard_harness::folder::Folder::new("generation");
+        assert_eq!(Generation::open(folder.path()).unwrap().term(), None);
+        for damaged in [&b""[..], b"\xff"] {
+            fs::write(folder.path().join("generation"), damaged).unwrap();
+            assert!(Generation::open(folder.path()).is_err());
+        }
+    }
 
     #[test]
     fn only_a_recovery_separates_terms() {

@@ -201,7 +201,7 @@ impl Node {
             config.node.id,
             Arc::clone(&replica),
             directory.clone(),
-            Generation::open(data),
+            Generation::open(data)?,
         );
         let own_folder = Arc::new(OwnFolder::open(
             shared.clone(),
@@ -354,6 +354,7 @@ impl Node {
             admissions: admissions.clone(),
             raft: transport.clone(),
             machines: machines.clone(),
+            runs_machines: config.vm.is_some(),
             certificates: certificates.clone(),
             data: Arc::new(data.clone().into()),
             started: std::time::Instant::now(),

@@ -32,7 +32,7 @@ async fn show(folder: &Path) -> Result<(), Failure> {
     for node in &nodes {
         tokio::time::timeout(PATIENCE, node.has_leader()).await?;
     }
-    status::print(folder).await?;
+    status::print_members(folder).await?;
     for node in nodes {
         node.shut_down().await;
     }

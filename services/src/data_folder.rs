@@ -136,6 +136,24 @@ pub fn file_identity(file: &fs::Metadata) -> String {
     )
 }
 
+/// Returns whether the folder of a machine contains an overlay.
+///
+/// # Errors
+/// Fails if the folder exists, but cannot be read.
+#[doc(hidden)]
+pub fn has_overlays(folder: &Path) -> io::Result<bool> {
+    let files = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        files => files?,
+    };
+    for file in files {
+        if file?.path().extension().is_some_and(|it| it == "qcow2") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns the id of the data folder that contains a file, directly or in a subfolder, or `None` if the folder has no identity.
 #[cfg(any(
     all(feature = "image-host", unix),

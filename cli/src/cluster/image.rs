@@ -102,7 +102,7 @@ impl Image {
                     && nodes
                         .admin
                         .last_images(node)
-                        .await
+                        .await?
                         .iter()
                         .filter(|it| it.hash == image.hash)
                         .count()

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    last_copy::{confirm, is_attended},
+    last_copy::{confirm, is_attended, only_copy},
     member::{change, lost_with},
     status::Admin,
 };
@@ -29,13 +29,20 @@ pub(crate) async fn remove(folder: &Path, id: u64, force: bool) -> Result<String
         if !names.is_empty() && !force {
             return Err(has_machines(id, &names).into());
         }
-        let left = admin.left_on(id).await.join(", ");
-        if !left.is_empty() && !force {
-            return Err(format!(
-                "node {id} has {left}: add --force to give that up; nothing was changed"
-            )
-            .into());
-        }
+        let left = match admin.left_on(id).await.map(|it| it.join(", ")) {
+            Ok(left) if left.is_empty() || force => left,
+            Ok(left) => {
+                return Err(format!(
+                    "node {id} has {left}: add --force to give that up; nothing was changed"
+                )
+                .into());
+            }
+            Err(status) if !force && is_running_member(admin, cluster, id).await? => {
+                return Err(not_listed(id, &status).into());
+            }
+            // Removing a dead host needs no option. Its files stay, and `member add` takes it back.
+            Err(_) => "any images on its disk, which it has not listed".to_owned(),
+        };
         let how = if force {
             Departure::Forced
         } else {
@@ -56,6 +63,38 @@ pub(crate) async fn remove(folder: &Path, id: u64, force: bool) -> Result<String
         })
     })
     .await
+}
+
+/// Returns whether a node is a member, and answers this client or the leader.
+async fn is_running_member(
+    admin: &Admin,
+    cluster: &ClusterAdminClient,
+    id: u64,
+) -> Result<bool, Status> {
+    let reachable = async || {
+        let mut members = cluster.list().await?.members.into_iter();
+        Ok::<_, Status>(members.find(|it| it.id == id).map(|it| it.reachable))
+    };
+    let began = Instant::now();
+    if reachable().await?.is_some() && admin.answers(id).await {
+        return Ok(true);
+    }
+    // The leader notices only after some heartbeats that a host has just been switched off.
+    while reachable().await? == Some(MemberReachability::Reachable) {
+        if began.elapsed() > 100 * PAUSE {
+            return Ok(true);
+        }
+        sleep(PAUSE).await;
+    }
+    Ok(false)
+}
+
+fn not_listed(id: u64, status: &Status) -> String {
+    format!(
+        "node {id} runs, but does not list its images and disks, which may be the only copies ({}): \
+         repair it, or add --force to give them up; nothing was changed",
+        OneLine(status.message())
+    )
 }
 
 /// Asks the leader itself if possible, because a follower of an earlier release does not forward `how`.
@@ -128,11 +167,13 @@ async fn drain_with(admin: &Admin, id: u64) -> Result<String, Failure> {
             break;
         }
         if is_reported_empty(admin, id).await {
-            let strays = admin
-                .control(id)?
-                .all_unrecorded()
-                .await
-                .unwrap_or_default();
+            let unknown = |status: Status| {
+                format!(
+                    "node {id} may have machines without a record ({}); {next}",
+                    OneLine(status.message())
+                )
+            };
+            let strays = admin.control(id)?.all_unrecorded().await.map_err(unknown)?;
             if !strays.is_empty() {
                 problems = strays
                     .into_iter()
@@ -146,13 +187,14 @@ async fn drain_with(admin: &Admin, id: u64) -> Result<String, Failure> {
                     .collect();
                 break;
             }
-            let left = String::from_iter(
-                admin
-                    .left_on(id)
-                    .await
-                    .iter()
-                    .map(|it| format!("\nit still has {it}")),
-            );
+            let left = match admin.last_images(id).await {
+                Ok(images) => String::from_iter(
+                    images
+                        .iter()
+                        .map(|it| format!("\nit still has {}", only_copy(it))),
+                ),
+                Err(status) => format!("\nits images are unknown: {}", OneLine(status.message())),
+            };
             return Ok(format!(
                 "node {id} has no machines; {next}; `blixard member rm {id}` removes it{left}"
             ));

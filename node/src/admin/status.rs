@@ -105,7 +105,7 @@ impl Admin {
             );
             channels.insert(member.id, Channel::new(dual));
         }
-        let generation = Arc::new(Generation::open(folder));
+        let generation = Arc::new(Generation::open(folder)?);
         Ok(Self {
             endpoint,
             distance: OnceCell::new(),
@@ -330,16 +330,34 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
 ///
 /// # Errors
 ///
-/// Returns an error if the folder does not contain a cluster, or if no member knows a leader.
+/// Returns an error if the folder does not contain a cluster, if no member knows a leader, if several lead, or if a member
+/// [needs a repair](needs_repair).
 pub async fn print(folder: &Path) -> Result<(), Failure> {
-    let mut has_leader = false;
+    match &print_members(folder).await?[..] {
+        [] => Ok(()),
+        sick => Err(format!("the nodes {sick:?} do not serve: see their reasons").into()),
+    }
+}
+
+/// Prints the status of each member, and returns the members that need a repair.
+pub(crate) async fn print_members(folder: &Path) -> Result<Vec<u64>, Failure> {
+    let (mut has_leader, mut sick) = (false, Vec::new());
     let admin = Admin::of(folder).await?;
+    let settled = Instant::now() + admin.distance().await + PATIENCE / 2;
     for (id, channel) in &admin.channels {
         let (health, status) = (
             NodeHealthClient::new(channel.clone()).with(admin.patience().await),
             NodeStatusClient::new(channel.clone()).with(admin.patience().await),
         );
-        let found = tokio::try_join!(health.check(), status.raft(), status.version());
+        // Scripts run this command directly after `begin`, before the health of each member shows the election.
+        let found = loop {
+            match tokio::try_join!(health.check(), status.raft(), status.version()) {
+                Ok((node, ..)) if needs_repair(&node) && Instant::now() < settled => {
+                    tokio::time::sleep(5 * PAUSE).await
+                }
+                found => break found,
+            }
+        };
         let (node, raft, build) = match found {
             Ok(found) => found,
             Err(error) => {
@@ -355,6 +373,7 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
             raft.applied_index.map_or(0, |index| index + 1),
             OneLine(build.version)
         );
+        sick.extend(needs_repair(&node).then_some(*id));
         has_leader |= raft.leader.is_some();
         for part in node.components {
             let name = OneLine(part.name).to_string();
@@ -364,7 +383,7 @@ pub async fn print(folder: &Path) -> Result<(), Failure> {
     let single = admin.check_one_leader().await;
     admin.close().await;
     single?;
-    has_leader.then_some(()).ok_or_else(|| NO_LEADER.into())
+    has_leader.then_some(sick).ok_or_else(|| NO_LEADER.into())
 }
 
 /// Error of a status without a leader.

@@ -6,7 +6,10 @@ use std::{
 };
 
 use blixard_rpc::{Result, Status, Streaming};
-use blixard_services::vm::{VmHost, VmState, Vms as _, qemu::Qemu};
+use blixard_services::{
+    data_folder::has_overlays,
+    vm::{VmHost, VmState, Vms as _, qemu::Qemu},
+};
 use tokio::{fs, io::AsyncWriteExt as _};
 
 use super::{
@@ -89,8 +92,7 @@ pub(super) async fn restore_disks(
             "{name} was deleted during its restore"
         )));
     }
-    let mut files = std::fs::read_dir(&folder).into_iter().flatten().flatten();
-    if files.any(|it| it.path().extension().is_some_and(|it| it == "qcow2")) {
+    if has_overlays(&folder)? {
         return Err(Status::failed_precondition(format!(
             "{name} has disks of its own: delete it first"
         )));

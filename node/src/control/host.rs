@@ -45,6 +45,8 @@ pub(crate) struct ControlHost {
     pub(crate) admissions: AdmissionStore,
     pub(crate) raft: RaftTransport,
     pub(crate) machines: Option<VmHost<Qemu>>,
+    /// Whether the node is configured to run machines. It lacks `machines` if their records are damaged.
+    pub(crate) runs_machines: bool,
     pub(crate) certificates: Holder,
     /// The data folder. Restores of disks take turns, because they share a folder of drafts.
     pub(crate) data: Arc<Mutex<PathBuf>>,
@@ -296,6 +298,11 @@ impl Control for ControlHost {
     async fn unrecorded(&self) -> Result<Streaming<Vm>> {
         let all = match &self.machines {
             Some(host) => host.unrecorded().await?,
+            None if self.runs_machines => {
+                return Err(Status::data_loss(
+                    "the records of its machines are damaged: see `blixard node status`",
+                ));
+            }
             None => Vec::new(),
         };
         // The health of the node shows the same reasons to every viewer.

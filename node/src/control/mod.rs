@@ -32,5 +32,7 @@ pub(crate) use repair::{
     watch_removal,
 };
 pub(crate) use routing::Routing;
+#[doc(hidden)]
+pub use rules::check_gone;
 pub(crate) use rules::{Recreation, recreation};
 pub(crate) use shared::Shared;

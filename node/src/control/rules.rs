@@ -88,7 +88,11 @@ pub(super) fn has_inherited_mac(other: &Placed, own: &Placed) -> bool {
 }
 
 /// Checks that nothing is left of a lost machine, given the unrecorded machines of its node.
-pub(super) fn check_gone(lost: &Placed, unrecorded: Result<Vec<Vm>>) -> Result<()> {
+///
+/// # Errors
+///
+/// Fails if the node has the machine, or has not answered.
+pub fn check_gone(lost: &Placed, unrecorded: Result<Vec<Vm>>) -> Result<()> {
     let (name, node) = (&lost.vm.name, lost.node);
     Err(Status::failed_precondition(
         match unrecorded.map(|all| all.into_iter().find(|it| it.uuid == lost.vm.uuid)) {

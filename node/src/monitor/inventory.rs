@@ -87,3 +87,14 @@ pub(crate) async fn all_machines(host: &impl Vms) -> blixard_rpc::Result<(Vec<Vm
     }
     Ok((list.vms, list.version))
 }
+
+/// Returns all images of a node. Unlike [`images`], it fails instead of returning a part of them.
+pub(crate) async fn all_images(host: &impl Images) -> blixard_rpc::Result<Vec<Image>> {
+    let mut list = host.list(String::new()).await?;
+    while !list.next_page.is_empty() {
+        let next = host.list(list.next_page).await?;
+        list.images.extend(next.images);
+        list.next_page = next.next_page;
+    }
+    Ok(list.images)
+}

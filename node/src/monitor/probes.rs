@@ -89,8 +89,12 @@ pub(crate) fn watch_storage(
     let disks = machines.map(|host| {
         Patient::new(move || {
             let host = host.clone();
-            // The components `folders` and `storage` report the errors.
-            tokio::spawn(async move { summary(&host.survey().await.ok()?) })
+            tokio::spawn(async move {
+                match host.survey().await {
+                    Ok(problems) => summary(&problems),
+                    Err(status) => Some(format!("they cannot be checked: {}", status.message())),
+                }
+            })
         })
     });
     let disks = disks.map(|it| components.add(DISKS, Weight::Useful).watched(it, LOOK));

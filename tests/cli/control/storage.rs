@@ -1,6 +1,7 @@
 //! Disks and records that do not match, commands that are killed, and clusters from before a recovery.
 
 use blixard_harness::{lab, tools::installed};
+use blixard_node::admin::status;
 
 use super::site::{CREATE, Site, cut, path_of, reconnect};
 
@@ -29,6 +30,9 @@ async fn no_step_takes_another_file_for_a_disk() {
     }
     site.until("! blixard node status >status && grep 'vm adopt db' status")
         .await;
+    // The program `node` has a status command of its own.
+    let sick = status::print(&site.path("c/admin")).await.unwrap_err();
+    assert!(sick.to_string().contains("do not serve"), "{sick}");
     site.ok(&format!(
         "blixard vm adopt db && blixard vm snapshot create db s && cp real {disk}"
     ))
@@ -59,6 +63,8 @@ async fn no_step_takes_another_file_for_a_disk() {
         site.disk(&site.json("blixard vm start db").await, "read", 8)
             .await
     );
+    site.ok("blixard vm stop db --force").await;
+    site.says("vm delete db", 0, "deletes the disks").await;
 }
 
 #[tokio::test]
@@ -85,6 +91,12 @@ async fn guests_and_images_are_neither_doubled_nor_given_up_in_silence() {
     for command in ["node status", "vm delete new", &format!("{CREATE} new")] {
         site.says(command, 1, "vm adopt new").await;
     }
+    // A node that cannot look may still run the guest.
+    site.ok("mount -t tmpfs none c/node-1/data/run").await;
+    for command in ["vm delete new", &format!("{CREATE} new -n 2")] {
+        site.says(command, 1, "may still run new").await;
+    }
+    site.ok("umount -l c/node-1/data/run").await;
     site.until("blixard vm adopt new && blixard node status")
         .await;
     assert_eq!(
@@ -109,6 +121,15 @@ async fn guests_and_images_are_neither_doubled_nor_given_up_in_silence() {
     site.says("member drain 2", 0, "only copy of the image golden")
         .await;
     site.says("member rm 2", 1, "only copy of the image golden")
+        .await;
+    site.until("blixard member lead 1").await;
+    site.ok("mount -t tmpfs none c/node-2/data/run").await;
+    site.says("member rm 2", 1, "does not list its images")
+        .await;
+    site.says("member drain 2", 1, "may have machines without")
+        .await;
+    site.ok("umount -l c/node-2/data/run").await;
+    site.until("blixard member lead 1 && blixard node status -n 2")
         .await;
     site.ok("blixard image get golden && blixard member rm 2")
         .await;

@@ -4,11 +4,11 @@ use std::{fs, process::Command};
 
 use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::{Code, Result};
-use blixard_services::vm::{Change, KernelBoot, VmSpec, VmState, Vms, VmsClient};
+use blixard_services::vm::{Change, HostConfig, KernelBoot, VmSpec, VmState, Vms, VmsClient};
 
 use crate::vm::{
     killed::Daemon,
-    node::{Folder, QEMU, nano, until},
+    node::{Folder, Node, QEMU, nano, until},
 };
 
 /// Returns a machine whose record has the maximum length.
@@ -93,4 +93,31 @@ async fn calls_refused_by_a_full_disk_change_nothing() {
         .await
         .unwrap();
     until(&daemon.vms, "a", VmState::Running).await;
+}
+
+#[tokio::test]
+async fn a_survey_hides_nothing_if_it_cannot_write_or_read() {
+    if ![QEMU, "qemu-img"].into_iter().all(installed) {
+        return;
+    }
+    let folder = Folder::new();
+    let (config, run) = (folder.config(), folder.0.join("run"));
+    let node = Node::hosted(
+        folder,
+        config,
+        HostConfig::default().verified_storage(|| Ok(())),
+    )
+    .await;
+    let disks = ["changed", "gone"].map(|it| node.qcow2(it)).into();
+    node.create("a", VmSpec { disks, ..nano() }).await;
+    // Closed records refuse the new mark of a disk, as those on a full disk do.
+    node.host.close().await;
+    fs::write(node.folder.0.join("images/changed"), "new").unwrap();
+    fs::remove_file(node.folder.0.join("images/gone")).unwrap();
+    // Not even root can list a file.
+    fs::write(run.join("1".repeat(32)), "").unwrap();
+    let problems = node.host.survey().await.unwrap().join("; ");
+    for part in ["gone is missing", "cannot be read"] {
+        assert!(problems.contains(part), "{problems}");
+    }
 }

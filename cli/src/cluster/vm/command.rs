@@ -5,6 +5,7 @@ use std::time::Duration;
 use blixard_node::admin::last_copy::{confirm, is_attended};
 use blixard_services::vm::{Change, MigrationMode, VmState, Vms as _};
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 use super::{
     console,
@@ -155,8 +156,20 @@ impl Vm {
                         .disks
                         .iter()
                         .any(|it| !it.base.is_empty() && !it.read_only);
-                if has_changes && !force && it.vm.process.is_none() && is_attended() {
-                    confirm(&format!("This deletes the disks and snapshots of {}, of which the cluster has no copy", it.vm.name)).map_err(failure)?;
+                if has_changes && !force && it.vm.process.is_none() {
+                    let loss = format!(
+                        "deletes the disks and snapshots of {}, of which the cluster has no copy",
+                        it.vm.name
+                    );
+                    if is_attended() {
+                        confirm(&format!("This {loss}")).map_err(failure)?;
+                    } else {
+                        let warning = format!("this {loss}");
+                        nodes.output.aside(
+                            &json!({ "warning": warning }),
+                            [format!("warning: {warning}")],
+                        );
+                    }
                 }
                 it.wait(
                     it.vms.delete(it.name(), force, change).await?.vm,

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 
-use blixard_node::control::Fate;
 use blixard_rpc::{Code, Status};
 use blixard_services::{
     image::{ImageFormat, ImageState},
@@ -12,7 +11,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    machine::{Machine, Name, reason},
+    machine::{Machine, Name},
     network::{self, NetworkKind, Port, parse_port},
 };
 use crate::{
@@ -74,16 +73,7 @@ impl Create {
         let hardware = network::hardware(self.network, self.bridge.as_deref(), &self.port);
         let (node, base) = self.place(nodes, &hardware).await?;
         network::check(nodes, node, &hardware).await?;
-        let known = self.name.known(&nodes.all()).await;
-        if known.iter().any(|it| it.fate == Fate::Lost)
-            && let Some((node, vm)) = self.name.unrecorded(&nodes.all()).await.pop()
-        {
-            return Err(Error::failed(format!(
-                "node {node} still has {}: {}",
-                vm.name,
-                reason(&vm)
-            )));
-        }
+        let was_lost = self.name.check_gone(&nodes.all()).await?;
         let spec = VmSpec {
             cpus: self.cpus,
             memory_bytes: self.memory,
@@ -117,7 +107,7 @@ impl Create {
             created => created.map(|it| (it.vm, it.changed)),
         };
         let (vm, is_new) = created.map_err(|it| of_node(node, it))?;
-        if is_new && known.iter().any(|it| it.fate == Fate::Lost) {
+        if is_new && was_lost {
             let warning = "the new machine replaces a lost one; `blixard vm restore` reads its data from a backup";
             nodes.output.aside(
                 &json!({ "warning": warning }),

@@ -129,7 +129,8 @@ impl Adopt {
 pub(super) async fn forget(name: &Name, nodes: &Nodes) -> Result<bool> {
     let known = name.known(nodes).await;
     if known.iter().all(|it| it.fate == Fate::Lost)
-        && name.unrecorded(nodes).await.is_empty()
+        && !known.is_empty()
+        && name.check_gone(nodes).await?
         && let Some(node) = backup::forget(&nodes.admin, &known).await?
     {
         print_event(nodes.output, node, &VmEvent::Removed(name.name.clone()))?;

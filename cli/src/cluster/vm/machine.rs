@@ -1,6 +1,6 @@
 //! [`Machine`]: finds a machine in the cluster, and waits for the effect of a change.
 
-use blixard_node::control::{ControlClient, Fate, Placed};
+use blixard_node::control::{ControlClient, Fate, Placed, check_gone};
 use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Hardware, MigrationPhase, Vm, VmEvent, VmSpec, VmState, Vms as _, VmsClient,
@@ -96,6 +96,28 @@ impl Name {
             .flat_map(|(node, all)| all.into_iter().map(move |it| (node, it)));
         all.filter(|(_, it)| it.name == self.name || it.uuid == self.name)
             .collect()
+    }
+
+    /// Checks that no member still has the guest or the disks of a lost machine with this name. Returns whether there is a lost machine.
+    pub(super) async fn check_gone(&self, nodes: &Nodes) -> Result<bool> {
+        let name = &self.name;
+        let mut lost = match nodes.admin.machines(Some(name)).await {
+            // The first two releases have no registry, and deny methods that they do not know.
+            Err(status)
+                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+            {
+                Vec::new()
+            }
+            known => known?,
+        };
+        lost.retain(|it| it.fate == Fate::Lost && nodes.is_selected(it.node));
+        for it in &lost {
+            if let Some(channel) = nodes.admin.channels.get(&it.node) {
+                let control = ControlClient::new(channel.clone());
+                check_gone(it, nodes.promptly(control.all_unrecorded()).await)?;
+            }
+        }
+        Ok(!lost.is_empty())
     }
 
     pub(super) async fn owners(&self, nodes: &Nodes) -> Result<Answers<Vm>> {

@@ -141,20 +141,20 @@ fn misses_a_member(shared: &Shared) -> bool {
         })
 }
 
+/// Returns `true` unless the node knows that none of its guests runs.
 async fn runs_any(host: Option<&VmHost<Qemu>>) -> bool {
     let Some(host) = host else { return false };
-    all_machines(host)
+    let rests = all_machines(host)
         .await
-        .is_ok_and(|it| it.0.iter().any(should_run))
-        || unrecorded_guests(host).await.next().is_some()
+        .is_ok_and(|it| !it.0.iter().any(should_run));
+    !(rests && unrecorded_guests(host).await.is_ok_and(|it| it.is_empty()))
 }
 
-async fn unrecorded_guests(host: &VmHost<Qemu>) -> impl Iterator<Item = Pid> {
-    host.unrecorded()
-        .await
-        .into_iter()
-        .flatten()
+async fn unrecorded_guests(host: &VmHost<Qemu>) -> Result<Vec<Pid>> {
+    let all = host.unrecorded().await?.into_iter();
+    Ok(all
         .filter_map(|it| Pid::from_raw(it.process?.pid.cast_signed()))
+        .collect())
 }
 
 async fn ask(shared: &Shared) -> Vec<Removal> {
@@ -183,14 +183,16 @@ async fn announce(shared: &Shared) {
 }
 
 async fn stop_all(host: &VmHost<Qemu>) -> Result<()> {
-    for guest in unrecorded_guests(host).await {
+    let guests = unrecorded_guests(host).await;
+    for guest in guests.iter().flatten() {
         // This fails if the process has just ended.
-        let _ = kill_process(guest, Signal::TERM);
+        let _ = kill_process(*guest, Signal::TERM);
     }
     let machines = all_machines(host).await?.0;
     join_all(machines.iter().map(|vm| stop_copy(host, vm)))
         .await
         .into_iter()
+        .chain([guests.map(drop)])
         .collect()
 }
 

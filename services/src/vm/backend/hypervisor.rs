@@ -120,8 +120,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     }
 
     /// Returns the machines that have a folder, or a process from a previous daemon. The name is empty if it is unknown.
-    fn traces(&self) -> Vec<(MachineId, Option<VmProcess>)> {
-        Vec::new()
+    ///
+    /// # Errors
+    /// The folders cannot be listed.
+    fn traces(&self) -> Result<Vec<(MachineId, Option<VmProcess>)>> {
+        Ok(Vec::new())
     }
 
     /// Starts a process like [`receive`](Self::receive). `hardware` has the recorded values that `form` does not contain.

@@ -1,17 +1,21 @@
 //! Finds the disks and guests that do not match the records, and adopts them.
 
-use std::{collections::BTreeMap, fs, path::Path, time::SystemTime};
+use std::{collections::BTreeMap, path::Path, time::SystemTime};
 
 use blixard_rpc::{Result, Status};
 
 use super::{restore::exists, vm_host::VmHost};
-use crate::vm::{
-    api::{
-        Cause, Change, DesiredState, Migration, Reason, Vm, VmProcess, VmSpec, VmState, validate,
+use crate::{
+    data_folder::has_overlays,
+    vm::{
+        api::{
+            Cause, Change, DesiredState, Migration, Reason, Vm, VmProcess, VmSpec, VmState,
+            validate,
+        },
+        backend::{Hypervisor, MachineId},
+        keeper::description,
+        records::{Marks, Record, blocking, missing},
     },
-    backend::{Hypervisor, MachineId},
-    keeper::description,
-    records::{Marks, Record, blocking, missing},
 };
 
 impl<H: Hypervisor> VmHost<H> {
@@ -19,7 +23,7 @@ impl<H: Hypervisor> VmHost<H> {
     /// programs have made to the disks of stopped machines, so that an earlier copy is not taken for such a disk.
     ///
     /// # Errors
-    /// Returns the error of [`verified_storage`](super::HostConfig::verified_storage).
+    /// Returns the error of [`verified_storage`](super::HostConfig::verified_storage) or of [`unrecorded`](Self::unrecorded).
     pub async fn survey(&self) -> Result<Vec<String>> {
         let (shared, mut problems) = (self.0.shared.clone(), Vec::new());
         let found = blocking(move || {
@@ -48,7 +52,8 @@ impl<H: Hypervisor> VmHost<H> {
                 );
             }
             if let Some(marks) = found.marks {
-                records.mark(&record, marks).await?;
+                // A full disk must not hide the findings. The previous marks stay valid, and the next survey tries again.
+                let _ = records.mark(&record, marks).await;
             }
         }
         let unrecorded = self.unrecorded().await?.into_iter();
@@ -61,12 +66,12 @@ impl<H: Hypervisor> VmHost<H> {
     /// Returns the machines that have files or a process on this node, but no record. The reason of each names its remedy.
     ///
     /// # Errors
-    /// Fails if the runtime shuts down.
+    /// Fails if the folder of the machines cannot be read.
     pub async fn unrecorded(&self) -> Result<Vec<Vm>> {
         let shared = self.0.shared.clone();
         blocking(move || {
             // A machine that is created or deleted meanwhile is in one of the two lists.
-            let (before, traces) = (shared.records.all(), shared.hypervisor.traces());
+            let (before, traces) = (shared.records.all(), shared.hypervisor.traces()?);
             let mut is_active = BTreeMap::new();
             for record in before.into_iter().chain(shared.records.all()) {
                 *is_active.entry(record.uuid.clone()).or_default() |= record.life.is_active();
@@ -81,9 +86,9 @@ impl<H: Hypervisor> VmHost<H> {
                     description::read(&folder, &id.uuid.to_string()).filter(|_| recorded.is_none());
                 stray(id, process, &folder, described)
             });
-            strays.collect()
+            Ok(strays.collect())
         })
-        .await
+        .await?
     }
 
     /// Records an [unrecorded](Self::unrecorded) machine under a name. Its guest keeps running. With another name than before, the machine gets
@@ -128,7 +133,7 @@ impl<H: Hypervisor> VmHost<H> {
         // The keeper then finds the process, and records its state.
         record.process = shared
             .hypervisor
-            .traces()
+            .traces()?
             .into_iter()
             .find(|it| it.0.uuid == id.uuid)
             .and_then(|it| it.1);
@@ -203,13 +208,6 @@ fn stray(
     folder: &Path,
     described: Option<Record>,
 ) -> Option<Vm> {
-    let has_disks = || {
-        fs::read_dir(folder)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .any(|it| it.path().extension().is_some_and(|it| it == "qcow2"))
-    };
     let (shown, uuid) = (folder.display(), id.uuid.to_string());
     let message = match (&described, process.as_ref().map(|it| it.pid)) {
         (Some(Record { name, .. }), Some(pid)) => format!(
@@ -221,10 +219,15 @@ fn stray(
         (None, Some(pid)) => format!(
             "it runs without a record, as process {pid}: bring back its data folder and restart the node, or end the process"
         ),
-        (None, None) if has_disks() => format!(
-            "the disks in {shown} have no record and no settings: restore newer records, or move that folder away"
-        ),
-        (None, None) => return None,
+        (None, None) => match has_overlays(folder) {
+            Ok(false) => return None,
+            Ok(true) => format!(
+                "the disks in {shown} have no record and no settings: restore newer records, or move that folder away"
+            ),
+            Err(error) => format!(
+                "{shown} has no record, and cannot be read: {error}: repair that folder, or move it away"
+            ),
+        },
     };
     let name = if id.name.is_empty() {
         uuid.clone()

@@ -78,6 +78,7 @@ impl<H: Hypervisor> Keeper<H> {
             form = guest.form().await.map_err(plain)?;
         } else if let Some(process) = hypervisor
             .traces()
+            .map_err(plain)?
             .into_iter()
             .find_map(|(id, it)| it.filter(|_| id.uuid == self.id.uuid))
         {

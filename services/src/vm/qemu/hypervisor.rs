@@ -456,7 +456,7 @@ impl Hypervisor for Qemu {
         Some(self.folder(id.uuid))
     }
 
-    fn traces(&self) -> Vec<(MachineId, Option<VmProcess>)> {
+    fn traces(&self) -> Result<Vec<(MachineId, Option<VmProcess>)>> {
         let mut all = Vec::from_iter(
             self.survivors
                 .running()
@@ -464,10 +464,14 @@ impl Hypervisor for Qemu {
                 .map(|(id, it)| (id, Some(it))),
         );
         let running = BTreeSet::from_iter(all.iter().map(|it| it.0.uuid));
-        let folders = fs::read_dir(&self.config.run)
-            .into_iter()
-            .flatten()
-            .filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
+        let run = &self.config.run;
+        let entries = match fs::read_dir(run).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            entries => entries.map_err(failed_in(run, "cannot read the folder"))?,
+        };
+        let folders = entries
+            .iter()
+            .filter_map(|it| it.file_name().to_str()?.parse().ok());
         all.extend(folders.filter(|it| !running.contains(it)).map(|uuid| {
             (
                 MachineId {
@@ -477,7 +481,7 @@ impl Hypervisor for Qemu {
                 None,
             )
         }));
-        all
+        Ok(all)
     }
 
     fn has_rebooted_since(&self, process: &VmProcess) -> bool {
