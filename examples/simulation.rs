@@ -28,18 +28,18 @@ impl Hub for MyHub {
 
 /// The program under test. It knows nothing about the simulation.
 async fn agent(ticket: String) -> Result<()> {
-    let hub = HubClient::connect(ticket)
+    let login = async |to| {
+        HubClient::new(to)
+            .login(&Context::background(), "ash".into())
+            .await
+    };
+    // A channel with an offer reconnects on its own, for as long as the client exists.
+    let _hub = HubClient::connect(ticket)
         .offer(Router::new())
+        .on_connect(login)
         .lazy()
         .await?;
-    let mut states = hub.channel().states();
-    while let Some(state) = states.next().await {
-        if state.is_connected() {
-            // If the connection ends meanwhile, the next one repeats the login.
-            let _ = hub.login(&Context::background(), "ash".into()).await;
-        }
-    }
-    Ok(())
+    std::future::pending().await
 }
 
 async fn logs_in_again(sim: Simulation) -> Result<String> {
