@@ -2,23 +2,27 @@
 //!
 //! | Chapter | Contents |
 //! |---|---|
-//! | 1. [declaring] | a trait, its implementation, and the generated types |
-//! | 2. [messages] | structs, enums, and types of other crates |
-//! | 3. [connecting] | tickets, keys, restarts and relays |
-//! | 4. [streams] | streams in both directions, and backpressure |
-//! | 5. [errors] | statuses, typed errors, deadlines and retries |
-//! | 6. [middleware] | authorization, limits, metrics and traces |
-//! | 7. [peers] | calls from a server to its clients, and connection events |
-//! | 8. [fleets] | enrolment, login, revocation, inspection, and many agents |
-//! | 9. [groups] | calls to one or all of several servers, and discovery |
-//! | 10. [grpc] | gRPC, TLS and browsers |
-//! | 11. [other languages](languages) | clients and servers in Python and Node, over iroh |
-//! | 12. [testing] | tests without a network, and mocks |
-//! | 13. [upgrading] | changes of a service while old peers are running |
-//! | 14. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
-//! | 15. [browsers] | generated clients in a web page, with WebAssembly |
+//! | 1. [concepts] | services, channels, peers, and the other terms of this guide |
+//! | 2. [declaring] | a trait, its implementation, and the generated types |
+//! | 3. [messages] | structs, enums, and types of other crates |
+//! | 4. [connecting] | tickets, keys, restarts and relays |
+//! | 5. [streams] | streams in both directions, and backpressure |
+//! | 6. [errors] | statuses, typed errors, deadlines and retries |
+//! | 7. [middleware] | authorization, limits, metrics and traces |
+//! | 8. [peers] | calls from a server to its clients, and connection events |
+//! | 9. [fleets] | enrolment, login, revocation, inspection, and many agents |
+//! | 10. [groups] | calls to one or all of several servers, and discovery |
+//! | 11. [grpc] | gRPC, TLS and browsers |
+//! | 12. [other languages](languages) | clients and servers in Python and Node, over iroh |
+//! | 13. [testing] | tests without a network, and mocks |
+//! | 14. [upgrading] | changes of a service while old peers are running |
+//! | 15. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
+//! | 16. [browsers] | generated clients in a web page, with WebAssembly |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
+
+#[doc = include_str!("../docs/guide/concepts.md")]
+pub mod concepts {}
 
 #[doc = include_str!("../docs/guide/declaring.md")]
 pub mod declaring {}
