@@ -334,3 +334,59 @@ async fn a_backup_of_the_fourth_release_recognises_its_disk() {
         assert_eq!(result.is_ok(), is_own, "{result:?}");
     }
 }
+
+/// Unpacks the files of `7de0b149`: a labelled image folder, the record of a machine on a bridge, and a machine without a record.
+fn node_with_disks(folder: &Path) -> std::path::PathBuf {
+    init(folder, 1).unwrap();
+    unpack(&root().join("tests/stored/format-1/disks"), folder);
+    let notes = folder.join("1/data/image-folders");
+    let (text, here) = (
+        fs::read_to_string(&notes).unwrap(),
+        folder.canonicalize().unwrap(),
+    );
+    fs::write(notes, text.replace("/srv/demo", here.to_str().unwrap())).unwrap();
+    folder.join("node-1.toml")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_bridges_descriptions_and_labels_keep_their_meaning() {
+    let folder = Folder::new("stored-disks");
+    let (file, cx) = (node_with_disks(folder.path()), Context::background());
+    let [label, away] = ["images/.blixard-folder", "away"].map(|it| folder.path().join(it));
+    fs::rename(&label, &away).unwrap();
+    let node = Node::start(&file).await.unwrap();
+    blixard_node::status::begin(folder.path()).await.unwrap();
+    let admin = Admin::of(folder.path()).await.unwrap();
+    let channel = || admin.channels[&1].clone();
+    let (vms, control) = (VmsClient::new(channel()), ControlClient::new(channel()));
+    let web = vms.get_hardware("web".into()).await.unwrap().hardware;
+    assert_eq!([web.bridge, web.mac_address], ["br0", "7e:8b:91:bd:d4:9b"]);
+
+    let late = control.all_unrecorded().await.unwrap().remove(0);
+    let adopt = || control.adopt(&cx, late.uuid.clone(), late.name.clone());
+    let refusal = adopt().await.unwrap_err();
+    assert!(refusal.message().contains("image folder"), "{refusal}");
+    fs::rename(away, label).unwrap();
+    adopt().await.unwrap();
+    let late = vms.get_hardware("late".into()).await.unwrap().hardware;
+    assert_eq!(late.listener(8080).to_string(), "0.0.0.0:8080");
+    node.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_marks_of_a_restore_and_a_recovery_are_obeyed() {
+    let folder = Folder::new("stored-generation");
+    let (file, path) = (node_with_disks(folder.path()), |it| folder.path().join(it));
+    fs::rename(path("interrupted/restoring"), path("1/data/restoring")).unwrap();
+    let refusal = Node::start(&file).await.map(drop).unwrap_err();
+    assert!(refusal.to_string().contains("interrupted"), "{refusal}");
+    fs::remove_file(path("1/data/restoring")).unwrap();
+
+    let node = Node::start(&file).await.unwrap();
+    blixard_node::status::begin(folder.path()).await.unwrap();
+    fs::rename(path("recovered/generation"), path("generation")).unwrap();
+    let admin = Admin::of(folder.path()).await.unwrap();
+    let refusal = admin.machines(None).await.unwrap_err();
+    assert!(refusal.message().contains("before a recovery"), "{refusal}");
+    node.shut_down().await;
+}
