@@ -13,11 +13,12 @@
 //! | 9. [fleets] | enrolment, login, revocation, inspection, and many agents |
 //! | 10. [groups] | calls to one or all of several servers, and discovery |
 //! | 11. [grpc] | gRPC, TLS and browsers |
-//! | 12. [other languages](languages) | clients and servers in Python and Node, over iroh |
-//! | 13. [testing] | tests without a network, and mocks |
-//! | 14. [upgrading] | changes of a service while old peers are running |
-//! | 15. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
-//! | 16. [browsers] | generated clients in a web page, with WebAssembly |
+//! | 12. [local] | daemons, child processes and byte streams |
+//! | 13. [other languages](languages) | clients and servers in Python and Node, over iroh |
+//! | 14. [testing] | tests without a network, and mocks |
+//! | 15. [upgrading] | changes of a service while old peers are running |
+//! | 16. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
+//! | 17. [browsers] | generated clients in a web page, with WebAssembly |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 

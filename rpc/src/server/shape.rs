@@ -23,7 +23,6 @@ use crate::{
         Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
         Method, Request, Response, Side, Streaming, Ticket, catch, check_metadata,
     },
-    code::Code,
     dispatch::BoxFuture,
     metadata::Metadata,
     method::MethodDescriptor,
@@ -329,7 +328,7 @@ impl Call {
             .extensions()
             .get()
             .filter(|_| stream.ends_at_shutdown());
-        let mut body = Body::stream(Responses {
+        let body = Body::stream(Responses {
             subscription: shutdown.map(|it| Subscription::new(it, self.extensions().get())),
             stream: Encoded::new(
                 stream,
@@ -346,11 +345,6 @@ impl Call {
             trailers: Metadata::new(),
             _unfolded: mem::take(&mut self.unfolded),
         });
-        // Channels repeat an idempotent call only until its response begins. A typed error stays in the stream, which knows its type.
-        if self.method.idempotent && metadata.is_empty() {
-            body =
-                body.unless_failed(|it| it.code() == Code::Unavailable && it.details().is_empty())?;
-        }
         Ok(Response { metadata, body })
     }
 

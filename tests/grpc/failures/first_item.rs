@@ -42,7 +42,7 @@ fn router() -> Router {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn policies_and_idempotent_methods_repeat_the_call() -> Result<()> {
+async fn only_policies_repeat_the_call() -> Result<()> {
     let server = serve(router()).grpc("127.0.0.1:0").spawn().await?;
     let policy = CallPolicy::new().all(MethodPolicy::new().retry(2, [Code::Unavailable]));
     let cx = &Context::background();
@@ -52,7 +52,8 @@ async fn policies_and_idempotent_methods_repeat_the_call() -> Result<()> {
         Channel::new(Retry::new().layer(Memory::new(router()))),
     ] {
         let client = RowsClient::new(channel.clone());
-        assert_eq!(client.list(cx).await?.collect().await?, [7, 8]);
+        // Released programs expect this error in the stream.
+        client.list(cx).await?.collect().await.unwrap_err();
         client.take(cx).await?.collect().await.unwrap_err();
 
         let typed = policy.layer(channel);
@@ -91,7 +92,17 @@ async fn a_retry_stays_within_the_limit_for_metadata() -> Result<()> {
         request.metadata.append("k", "v")?;
     }
     let policy = CallPolicy::new().all(MethodPolicy::new().retry(2, [Code::Unavailable]));
-    let status = policy.layer(channel).dispatch(request).await.unwrap_err();
+    let first = async {
+        policy
+            .layer(channel)
+            .dispatch(request)
+            .await?
+            .body
+            .next()
+            .await
+            .transpose()
+    };
+    let status = first.await.unwrap_err();
     assert_eq!(status.message(), "restarting");
     Ok(())
 }

@@ -11,11 +11,7 @@ use std::{
 use bytes::Bytes;
 
 use super::Batch;
-use crate::{
-    metadata::Metadata,
-    platform::has_workers,
-    status::{Result, Status},
-};
+use crate::{metadata::Metadata, platform::has_workers, status::Result};
 
 /// Encoded messages of one direction of a call: none, one, or a stream that ends successfully or with a status.
 ///
@@ -168,8 +164,8 @@ impl Body {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Returns the error of a stream that fails at once, if `is_wanted` selects the error. Otherwise returns a body with the same items.
-    pub(crate) fn unless_failed(mut self, is_wanted: fn(&Status) -> bool) -> Result<Self> {
+    /// Returns the error of a stream that fails at once. Otherwise returns a body with the same items.
+    pub(crate) fn unless_failed(mut self) -> Result<Self> {
         if !self.is_stream() {
             return Ok(self);
         }
@@ -177,7 +173,7 @@ impl Body {
         let mut polls = (0..2).map(|_| self.poll_next(&mut Context::from_waker(Waker::noop())));
         let first = match polls.find(Poll::is_ready).unwrap_or(Poll::Pending) {
             Poll::Pending => None,
-            Poll::Ready(Some(Err(status))) if is_wanted(&status) => {
+            Poll::Ready(Some(Err(status))) => {
                 return Err(status.with_accepted());
             }
             Poll::Ready(first) => first,

@@ -104,12 +104,12 @@ impl<'a> Inflater<'a> {
     fn count_block(&mut self, output_bytes: usize) -> Result<()> {
         self.blocks += 1;
         let input_bytes = self.message_bytes - self.rest.len();
-        if self.blocks
-            > FREE_BLOCKS + input_bytes / BLOCK_INPUT_BYTES + output_bytes / BLOCK_OUTPUT_BYTES
+        let free = (input_bytes / FLUSHED_BLOCK_BYTES).clamp(MIN_FREE_BLOCKS, FREE_BLOCKS);
+        if self.blocks > free + input_bytes / BLOCK_INPUT_BYTES + output_bytes / BLOCK_OUTPUT_BYTES
         {
-            return Err(Error::other(format!(
-                "it has more than {FREE_BLOCKS} tiny blocks; flush the encoder less often"
-            )));
+            return Err(Error::other(
+                "it has too many tiny blocks (`FREE_BLOCKS`); flush the encoder less often",
+            ));
         }
         Ok(())
     }
@@ -118,7 +118,11 @@ impl<'a> Inflater<'a> {
 /// Maximum number of members in a `gzip` message. An empty member has only 20 bytes.
 const MAX_MEMBERS: usize = 256;
 
-/// Number of blocks that every message may have.
+/// Number of blocks that every message may have. It is small, because a stream can have many short messages.
+const MIN_FREE_BLOCKS: usize = 8;
+/// Mean size of the blocks of an encoder that is flushed after each byte.
+const FLUSHED_BLOCK_BYTES: usize = 3;
+/// Number of such blocks that a message may have.
 const FREE_BLOCKS: usize = 2048;
 /// Compressed bytes that permit one more block. With its least memory, zlib ends a block after 127 symbols.
 const BLOCK_INPUT_BYTES: usize = 32;
@@ -143,11 +147,11 @@ mod tests {
         let blocks = |count: usize| [b"\x02\x08\x20\x80\0".repeat(count / 4), vec![3, 0]].concat();
         let gzip = |count| [&b"\x1f\x8b\x08\0\0\0\0\0\0\0"[..], &blocks(count), &[0; 8]].concat();
         let zlib = |count| [&b"\x78\x01"[..], &blocks(count), &[0, 0, 0, 1]].concat();
-        Inflater::new(&gzip(FREE_BLOCKS), 9).gzip().unwrap();
-        Inflater::new(&zlib(FREE_BLOCKS), 9).zlib().unwrap();
+        Inflater::new(&gzip(MIN_FREE_BLOCKS), 9).gzip().unwrap();
+        Inflater::new(&zlib(MIN_FREE_BLOCKS), 9).zlib().unwrap();
         for result in [
-            Inflater::new(&gzip(FREE_BLOCKS).repeat(2), 9).gzip(),
-            Inflater::new(&zlib(2 * FREE_BLOCKS), 9).zlib(),
+            Inflater::new(&gzip(MIN_FREE_BLOCKS).repeat(2), 9).gzip(),
+            Inflater::new(&zlib(2 * MIN_FREE_BLOCKS), 9).zlib(),
         ] {
             assert!(result.unwrap_err().to_string().contains("tiny blocks"));
         }

@@ -397,7 +397,10 @@ impl PendingCall {
                     .unwrap_or_default()
             )));
         }
-        if let Some(codec) = content_type.and_then(headers::other_codec) {
+        // Some servers spell the name out.
+        if let Some(codec) = content_type.and_then(headers::other_codec)
+            && codec != b"protobuf"
+        {
             return Err(Status::internal(format!(
                 "{}: the response has the codec {:?}, but the client reads only protobuf",
                 self.path(),

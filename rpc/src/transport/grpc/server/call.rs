@@ -293,7 +293,7 @@ impl Reply<'_> {
             .or_else(|| self.compression.as_ref()?.response_encoding());
         let answered = match answered {
             Ok(Response { metadata, body }) if self.fails_early && metadata.is_empty() => {
-                catch_unwind(AssertUnwindSafe(|| body.unless_failed(|_| true)))
+                catch_unwind(AssertUnwindSafe(|| body.unless_failed()))
                     .unwrap_or_else(|_| Err(panicked()))
                     .map(Response::new)
             }
