@@ -46,7 +46,21 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = match Arguments::try_parse() {
+        Ok(arguments) => arguments,
+        Err(error) if !error.use_stderr() => error.exit(),
+        Err(error) => {
+            // The error repeats the wrong argument, which may be the URL of a relay with its token.
+            let mut text = error.to_string();
+            for argument in std::env::args_os() {
+                if let Some((_, url)) = argument.to_string_lossy().split_once("://") {
+                    text = text.replace(url, &blixard_rpc::status::without_secrets(url));
+                }
+            }
+            eprint!("{text}");
+            return ExitCode::from(2);
+        }
+    };
     log::start(match &arguments.command {
         Some(Command::Node(command)) => command.served_file(),
         _ => None,
