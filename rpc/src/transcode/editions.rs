@@ -147,7 +147,7 @@ fn lower_field(field: &mut FieldDescriptorProto, features: Features) {
                 .options
                 .get_or_insert_default()
                 .packed
-                .get_or_insert(features.repeated == Some(PACKED));
+                .get_or_insert_with(|| features.repeated == Some(PACKED));
         }
     } else if features.presence == Some(LEGACY_REQUIRED) {
         field.set_label(Label::Required);

@@ -8,14 +8,11 @@ mod named_pipe;
 mod single;
 mod stdio;
 mod stray_output;
+mod system;
 mod target;
 #[cfg(unix)]
 mod unix_socket;
 
-#[cfg(windows)]
-use self::named_pipe as system;
-#[cfg(unix)]
-use self::unix_socket as system;
 pub(crate) use self::{
     single::SingleConnection,
     stdio::take_stdio,

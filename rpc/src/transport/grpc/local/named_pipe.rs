@@ -71,7 +71,7 @@ impl server::Listener for LocalListener {
 }
 
 /// Returns the name of the pipe. As on Unix, a name belongs to its user, and a path is the same for all users.
-pub(super) fn path_of(name: &str) -> io::Result<OsString> {
+pub(crate) fn path_of(name: &str) -> io::Result<OsString> {
     if name.starts_with(PIPES) {
         return Ok(name.into());
     }
@@ -86,7 +86,7 @@ pub(super) fn path_of(name: &str) -> io::Result<OsString> {
     Ok(format!("{PIPES}{name}").into())
 }
 
-pub(super) async fn connect(path: &str) -> io::Result<ByteStream> {
+pub(crate) async fn connect(path: &str) -> io::Result<ByteStream> {
     const ERROR_PIPE_BUSY: i32 = 231;
     loop {
         // A pipe has no backlog. The time limit of the connector ends this loop.
@@ -99,7 +99,7 @@ pub(super) async fn connect(path: &str) -> io::Result<ByteStream> {
     }
 }
 
-pub(super) const fn peer_of(_: &ByteStream) -> Peer {
+pub(crate) const fn peer_of(_: &ByteStream) -> Peer {
     Peer::Unknown
 }
 

@@ -89,14 +89,14 @@ impl Drop for LocalListener {
     }
 }
 
-pub(super) fn path_of(name: &str) -> io::Result<OsString> {
+pub(crate) fn path_of(name: &str) -> io::Result<OsString> {
     if name.contains('/') {
         return Ok(name.into());
     }
     Ok(user_folder().join(format!("{name}.sock")).into())
 }
 
-pub(super) async fn connect(path: &str) -> io::Result<ByteStream> {
+pub(crate) async fn connect(path: &str) -> io::Result<ByteStream> {
     if let Some(folder) = Path::new(path).parent().filter(|it| *it == user_folder()) {
         check_private(folder)?;
     }
@@ -105,7 +105,7 @@ pub(super) async fn connect(path: &str) -> io::Result<ByteStream> {
     ))
 }
 
-pub(super) fn peer_of(stream: &ByteStream) -> Peer {
+pub(crate) fn peer_of(stream: &ByteStream) -> Peer {
     let credentials = unix_socket(stream).and_then(|it| it.peer_cred().ok());
     credentials.map_or(Peer::Unknown, |it| Peer::Local {
         user: Some(it.uid()),
