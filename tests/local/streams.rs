@@ -136,6 +136,8 @@ async fn a_line_survives_noise_and_clients_that_vanish() {
     line.write_all(b"\0AT\rPRI * ").await.unwrap();
     for _ in 0..3 {
         let (near, mut to_client) = duplex(4096);
+        let old_go_away = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\0";
+        to_client.write_all(old_go_away).await.unwrap();
         let call = async {
             let client = WorkerClient::connect("guest").stream(near).await?;
             let _open = client.watch().await?;

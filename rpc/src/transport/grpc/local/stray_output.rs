@@ -13,12 +13,17 @@ use tokio::{
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::transport::grpc::{config::MAX_FRAME_BYTES, http2::FrameScanner, socket::forward_write};
+use crate::transport::grpc::{
+    config::MAX_FRAME_BYTES,
+    http2::{FrameScanner, HEADER_BYTES},
+    socket::forward_write,
+};
 
 /// The stream of a client, on which a login script, a log or a kernel may also write. `h2` would only report a wrong size of a frame.
 pub(super) struct StrayOutput<I> {
     io: I,
-    frames: FrameScanner,
+    /// `None` before the first bytes of this connection.
+    frames: Option<FrameScanner>,
     /// The text so far, and the end of the wait for more. A serial line delivers single characters.
     stray: Option<(Vec<u8>, Pin<Box<Sleep>>)>,
     _open: TaskTrackerToken,
@@ -28,7 +33,7 @@ impl<I> StrayOutput<I> {
     pub(super) fn new(io: I, open: TaskTrackerToken) -> Self {
         Self {
             io,
-            frames: FrameScanner::default(),
+            frames: None,
             stray: None,
             _open: open,
         }
@@ -47,7 +52,18 @@ impl<I: AsyncRead + Unpin> AsyncRead for StrayOutput<I> {
         let before = out.filled().len();
         if stray.is_none() {
             ready!(Pin::new(&mut *io).poll_read(cx, out))?;
-            let rest = after_frames(frames, &out.filled()[before..]);
+            if frames.is_none()
+                && let stale @ 1.. = stale_bytes(&out.filled()[before..])
+            {
+                out.filled_mut().copy_within(before + stale.., before);
+                out.set_filled(out.filled().len() - stale);
+                if out.filled().len() == before {
+                    // An empty read would mean the end of the connection.
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+            }
+            let rest = after_frames(frames.get_or_insert_default(), &out.filled()[before..]);
             if !rest.is_empty() {
                 *stray = Some((rest.to_vec(), Box::pin(sleep(COLLECT_TIME))));
                 out.set_filled(out.filled().len() - rest.len());
@@ -87,6 +103,20 @@ impl<I: AsyncRead + Unpin> AsyncRead for StrayOutput<I> {
 }
 
 forward_write!(StrayOutput);
+
+/// Returns the length of the complete frames before the SETTINGS with which a server begins (RFC 9113, section 3.4). A serial line can
+/// still hold the last frames for the previous client.
+fn stale_bytes(bytes: &[u8]) -> usize {
+    const SETTINGS: (u8, u8) = (4, 0);
+    let mut rest = bytes;
+    while let [0, high, low, kind, flags, ..] = *rest
+        && (kind, flags) != SETTINGS
+        && let Some(next) = rest.get(HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]))..)
+    {
+        rest = next;
+    }
+    bytes.len() - rest.len()
+}
 
 /// Returns the end of `bytes`, from the first byte that is not part of a frame.
 fn after_frames<'a>(frames: &mut FrameScanner, mut bytes: &'a [u8]) -> &'a [u8] {
