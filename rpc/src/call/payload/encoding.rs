@@ -1,7 +1,5 @@
 //! [`Encoding`]: compression of messages, with a limit for the decompressed size.
 
-#[cfg(feature = "compression")]
-use super::inflate::Inflater;
 use crate::status::{Result, Status};
 
 /// Choice of the sender for the next message.
@@ -156,7 +154,8 @@ mod codecs {
         write::{GzEncoder, ZlibEncoder},
     };
 
-    use super::{Encoding, Inflater};
+    use super::Encoding;
+    use crate::call::payload::inflate::Inflater;
 
     /// Base-2 logarithm of the maximum window size of a `zstd` message. 8 MiB is the size that [RFC
     /// 8878](https://www.rfc-editor.org/rfc/rfc8878#section-3.1.1.1.2) recommends every decoder to support.

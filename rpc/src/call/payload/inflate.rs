@@ -150,7 +150,7 @@ mod tests {
         Inflater::new(&gzip(MIN_FREE_BLOCKS), 9).gzip().unwrap();
         Inflater::new(&zlib(MIN_FREE_BLOCKS), 9).zlib().unwrap();
         for result in [
-            Inflater::new(&gzip(MIN_FREE_BLOCKS).repeat(2), 9).gzip(),
+            Inflater::new(&[1, 2].map(|it| gzip(it * MIN_FREE_BLOCKS)).concat(), 9).gzip(),
             Inflater::new(&zlib(2 * MIN_FREE_BLOCKS), 9).zlib(),
         ] {
             assert!(result.unwrap_err().to_string().contains("tiny blocks"));

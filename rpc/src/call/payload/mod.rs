@@ -11,6 +11,8 @@ pub(crate) mod encoding;
 #[cfg(feature = "compression")]
 mod inflate;
 mod io;
+#[cfg(feature = "grpc")]
+mod peeked;
 mod resume;
 mod streaming;
 
