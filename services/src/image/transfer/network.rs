@@ -211,6 +211,11 @@ pub(crate) async fn get_piece(
 ) -> Result<Duration, Failed> {
     let begun = Instant::now();
     let here = store.observe(hash).await;
+    if here.is_err() {
+        // After a failed write, the store ends observations without a reason. The request that has written knows the reason, such as a
+        // full disk, and must end the transfer first.
+        tokio::time::sleep(STALL).await;
+    }
     let here = here.map_err(|error| Failed::Local(local(&error)))?;
     let missing = ChunkRanges::bytes(bytes) - here.ranges;
     if !missing.is_empty() {
