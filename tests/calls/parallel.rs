@@ -1,13 +1,17 @@
 //! Handlers of one connection that hold their threads, on both transports and in both directions.
 
 use std::{
-    sync::{Arc, Condvar, Mutex},
+    sync::{
+        Arc, Condvar, Mutex,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use blixard_harness::net::soon;
 use blixard_rpc::{Result, Status, Streaming, connect, iroh_service, serve};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 #[iroh_service]
@@ -18,8 +22,15 @@ trait Work {
         counts.next().await;
         self.meet(3, Bytes::new()).await
     }
+    async fn meet_after_waiting(&self, padding: Bytes) -> Result<()> {
+        sleep(Duration::from_millis(5)).await;
+        self.meet(2, padding).await
+    }
+    async fn meet_in_response(&self) -> Result<Streaming<u32>>;
     #[rpc(oneway)]
     async fn post(&self, number: usize);
+    /// Returns at once, and leaves the work to a new task.
+    async fn post_later(&self) -> Result<()>;
     async fn take(&self) -> Result<Vec<usize>>;
     #[rpc(inline)]
     async fn task(&self) -> Result<String> {
@@ -27,8 +38,8 @@ trait Work {
     }
 }
 
-#[derive(Default)]
-struct Worker(Mutex<Vec<usize>>, Condvar);
+#[derive(Clone, Default)]
+struct Worker(Arc<Mutex<Vec<usize>>>, Arc<Condvar>);
 
 impl Work for Worker {
     async fn meet(&self, count: usize, _: Bytes) -> Result<()> {
@@ -53,6 +64,18 @@ impl Work for Worker {
         }
         self.0.lock().unwrap().push(number);
         self.1.notify_all();
+    }
+
+    async fn meet_in_response(&self) -> Result<Streaming<u32>> {
+        let worker = self.clone();
+        let item = async move { worker.meet_after_waiting(Bytes::new()).await.map(|()| 1) };
+        Ok(Streaming::new(futures_util::stream::once(item)))
+    }
+
+    async fn post_later(&self) -> Result<()> {
+        let worker = self.clone();
+        tokio::spawn(async move { worker.post(1).await });
+        Ok(())
     }
 
     async fn take(&self) -> Result<Vec<usize>> {
@@ -112,6 +135,80 @@ async fn a_busy_handler_delays_no_other_call() {
                 });
                 assert_eq!(client.take().await.unwrap().len(), 3);
             }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_that_becomes_busy_after_a_wait_stops_no_timer_and_no_call() {
+    let (clients, _server) = clients().await;
+    for (client, route) in clients.iter().zip(["iroh", "reverse", "gRPC"]) {
+        for bytes in [Some(0), Some(300_000), None].repeat(3) {
+            let busy = async {
+                match bytes {
+                    Some(bytes) => client.meet_after_waiting(vec![0; bytes].into()).await,
+                    None => client
+                        .meet_in_response()
+                        .await?
+                        .next()
+                        .await
+                        .unwrap()
+                        .map(drop),
+                }
+            };
+            let quick = async {
+                sleep(Duration::from_millis(100)).await;
+                client.meet(0, Bytes::new()).await
+            };
+            tokio::try_join!(busy, quick)
+                .unwrap_or_else(|error| panic!("{route}, {bytes:?} bytes: {error}"));
+            assert_eq!(client.take().await.unwrap().len(), 2);
+        }
+    }
+}
+
+/// Makes calls in one batch, with the busy ones at each position. These end only after all quick calls were answered.
+async fn one_free_worker_answers_the_rest_of_a_batch(busy_calls: usize) {
+    const CALLS: usize = 24;
+    let (clients, _server) = clients().await;
+    for (client, route) in clients.iter().zip(["iroh", "reverse", "gRPC"]) {
+        for first_busy in 0..CALLS {
+            let unanswered = &AtomicUsize::new(CALLS - busy_calls);
+            let call = async |index: usize| {
+                if (index + CALLS - first_busy) % CALLS < busy_calls {
+                    return client.meet(CALLS + 1, Bytes::new()).await;
+                }
+                client.meet(1, Bytes::new()).await?;
+                if unanswered.fetch_sub(1, Relaxed) == 1 {
+                    client.meet(1, Bytes::new()).await?;
+                }
+                Ok(())
+            };
+            try_join_all((0..CALLS).map(call))
+                .await
+                .unwrap_or_else(|error| panic!("{route}, busy from {first_busy}: {error}"));
+            assert_eq!(client.take().await.unwrap().len(), CALLS + 1);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_does_not_wait_for_its_busy_call() {
+    one_free_worker_answers_the_rest_of_a_batch(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+async fn a_batch_does_not_wait_for_seven_busy_calls_on_eight_workers() {
+    one_free_worker_answers_the_rest_of_a_batch(7).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_task_of_a_handler_does_not_wait_for_the_next_handler() {
+    let (clients, _server) = clients().await;
+    for client in &clients {
+        for _ in 0..50 {
+            tokio::try_join!(biased; client.post_later(), client.post_later(), client.meet(3, Bytes::new())).unwrap();
+            assert_eq!(client.take().await.unwrap().len(), 3);
         }
     }
 }

@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "rpc/src/link/lane/shared_pump.rs",
         "rpc/src/observe/log_limiter.rs",
         "rpc/src/admission/places.rs",
+        "rpc/src/server/runners.rs",
         "rpc/src/transport/grpc/server/unsent.rs",
         "services/src/auth/changes.rs",
     ] {

@@ -18,6 +18,7 @@ mod hosts;
 mod ledger;
 mod network;
 mod nodes;
+mod parallel;
 mod plan;
 mod policy;
 mod rules;

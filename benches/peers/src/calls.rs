@@ -66,9 +66,21 @@ fn candidates(work: &Work) -> Vec<Candidate<'static>> {
             label,
             program: None,
             stack,
+            work: None,
         })
     };
-    work.stacks.iter().filter_map(candidate).collect()
+    let inline = candidate(&"served-iroh")
+        .filter(|_| work.name == "echo-64")
+        .map(|it| Candidate {
+            label: "served-iroh, inline",
+            work: Some("inline-64"),
+            ..it
+        });
+    work.stacks
+        .iter()
+        .filter_map(candidate)
+        .chain(inline)
+        .collect()
 }
 
 fn panel(work: &Work, candidates: &[Candidate<'_>], rounds: &[Vec<Sample>]) -> (String, Vec<Bar>) {
@@ -80,7 +92,7 @@ fn panel(work: &Work, candidates: &[Candidate<'_>], rounds: &[Vec<Sample>]) -> (
     let shown = candidates
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.label != "ours-iroh");
+        .filter(|(_, it)| it.label != "ours-iroh" && it.work.is_none());
     let bars = shown.map(|(at, candidate)| {
         let value = median(rounds.iter().map(|it| figure(&it[at])));
         Bar {

@@ -135,6 +135,7 @@ fn comparison<'a>(mut args: impl Iterator<Item = &'a str>) -> Outcome<()> {
                 let (program, stack) = label.rsplit_once(':').unzip();
                 candidates.push(Candidate {
                     label,
+                    work: None,
                     program: program.map(PathBuf::from),
                     stack: find(STACKS, stack.unwrap_or(label), |it| it.name)?,
                 });

@@ -26,6 +26,8 @@ pub(crate) struct Candidate<'a> {
     pub label: &'a str,
     pub program: Option<PathBuf>,
     pub stack: &'static Entry,
+    /// Name of a workload that this candidate runs in place of the common one.
+    pub work: Option<&'static str>,
 }
 
 /// Prints the rate and the CPU time of each candidate, and how the first candidate compares with it.
@@ -141,7 +143,11 @@ impl Process {
             .clone()
             .map_or_else(env::current_exe, Ok)?;
         let mut child = Command::new(&program)
-            .args([candidate.stack.name, work.name, IN_TURNS])
+            .args([
+                candidate.stack.name,
+                candidate.work.unwrap_or(work.name),
+                IN_TURNS,
+            ])
             .args(["--workers", &workers.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

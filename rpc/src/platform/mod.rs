@@ -53,7 +53,9 @@ pub(crate) use random::seed_thread;
 #[cfg(feature = "testing")]
 pub(crate) use simulated::{Handle, JoinSet, spawn};
 pub(crate) use sync::{lock, until};
-pub(crate) use workers::{has_workers, wake_last, wake_worker, yield_to_sockets};
+pub(crate) use workers::{
+    has_workers, requeue, wake_last, wake_worker, waking_workers, yield_to_sockets,
+};
 
 /// Whether all packets go through the WebSockets of a browser.
 #[cfg(any(feature = "iroh", feature = "testing-browser"))]

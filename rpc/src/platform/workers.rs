@@ -7,7 +7,7 @@
 use std::{
     future::poll_fn,
     mem,
-    pin::pin,
+    pin::{Pin, pin},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -30,7 +30,29 @@ pub(crate) fn has_workers() -> bool {
 
 /// Lets an idle worker take over the sockets, and the tasks that this one has woken.
 pub(crate) async fn wake_worker() {
-    let mut is_due = has_workers();
+    if has_workers() {
+        requeue().await;
+    }
+}
+
+/// Acts like [`wake_worker`] each time that a call continues, because its handler may compute after any `await`.
+///
+/// A timer or a socket wakes the call on the very worker that has watched all timers and sockets until then.
+pub(crate) fn waking_workers<F: Future + Unpin>(mut call: F) -> impl Future<Output = F::Output> {
+    let mut has_waited = false;
+    poll_fn(move |cx| {
+        if mem::take(&mut has_waited) && has_workers() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        has_waited = true;
+        Pin::new(&mut call).poll(cx)
+    })
+}
+
+/// Moves the current task to the back of the queue from which all workers take.
+pub(crate) async fn requeue() {
+    let mut is_due = true;
     poll_fn(|cx| {
         if !mem::take(&mut is_due) {
             return Poll::Ready(());

@@ -1,6 +1,6 @@
 //! The last check before a handler begins, on every transport.
 //!
-//! A transport refuses the calls of a connection that has ended, but a call that it has taken can still wait for a long time: for its task,
+//! A transport refuses the calls of a connection that has ended, but a call that it has taken can still wait for a long time: for a worker,
 //! for earlier one-way calls, in a layer, or for its message. Each call therefore passes [`enter`] after all these waits, and nothing waits
 //! between that check and the handler.
 

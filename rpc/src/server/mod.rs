@@ -9,6 +9,7 @@ mod lookup;
 mod question;
 mod requests;
 mod router;
+mod runners;
 mod schedule;
 mod service;
 mod shape;
@@ -22,7 +23,7 @@ pub(crate) use router::DryRun;
 pub use router::Router;
 
 #[cfg(feature = "grpc")]
-pub(crate) use schedule::Turn;
+pub(crate) use runners::MAX_BATCH_TIME;
 pub(crate) use schedule::{Order, Schedule};
 pub use service::{Server, Service};
 pub use shape::Call;

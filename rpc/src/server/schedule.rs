@@ -1,14 +1,24 @@
 //! [`Schedule`]: decides on which task, and when, each call of a lane or an HTTP/2 connection begins.
 //!
-//! With several workers, each call that is not inline gets a task, so that a handler that computes delays no other call. The
+//! With several workers, [`Runners`] run each call that is not inline, so that a handler that computes delays no other call. The
 //! caller of a one-way method cannot await its effect. Later calls therefore begin only when its handler
 //! has ended or waits.
 
-use std::{future::poll_fn, mem, pin::pin, sync::Arc, task::Poll};
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
-use tokio::{sync::SetOnce, task::AbortHandle};
+use tokio::sync::SetOnce;
 
-use crate::platform::{has_workers, spawn, wake_worker};
+use super::runners::Runners;
+use crate::{
+    dispatch::BoxFuture,
+    platform::{Sleep, has_workers, requeue, sleep},
+};
 
 /// The later calls that wait for a one-way call.
 #[derive(PartialEq, Eq)]
@@ -24,21 +34,20 @@ pub(crate) struct Schedule {
     is_parallel: bool,
     /// Set when the last one-way call has begun.
     oneway: Option<Arc<SetOnce<()>>>,
-    /// Whether a call of the current batch has a task. tokio itself wakes a worker for the second one.
-    has_spawned: bool,
+    runners: Runners,
+    /// Wakes a writer that waits for its batch.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Schedule {
     pub(crate) fn new(order: Order) -> Self {
-        let is_parallel = has_workers();
-        // A simulation stands for servers with several workers.
-        #[cfg(feature = "testing")]
-        let is_parallel = is_parallel || crate::platform::simulated::Process::current().is_some();
         Self {
             order,
-            is_parallel,
+            // A simulation stands for servers with several workers.
+            is_parallel: has_workers() || is_simulated(),
             oneway: None,
-            has_spawned: false,
+            runners: Runners::default(),
+            timer: None,
         }
     }
 
@@ -64,13 +73,37 @@ impl Schedule {
         Some(Turn {
             after,
             own: is_oneway.then(|| Begun(Arc::clone(self.oneway.insert(Arc::default())))),
-            wakes_worker: !mem::replace(&mut self.has_spawned, true),
         })
+    }
+
+    /// Runs a call on another task when its turn has come.
+    pub(crate) fn start(&mut self, turn: Turn, call: BoxFuture<'static, ()>) {
+        let is_ordered = turn.after.is_some() || turn.own.is_some();
+        self.runners.push(if is_ordered || is_simulated() {
+            Box::pin(turn.run(call))
+        } else {
+            call
+        });
     }
 
     /// Records that the current task may wait before the next call.
     pub(crate) const fn end_batch(&mut self) {
-        self.has_spawned = false;
+        self.runners.end_batch();
+    }
+
+    /// Returns `Ready` when the queued responses should be written.
+    pub(crate) fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.runners.poll_batch(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        // One timer serves many batches, because an early wake-up does no harm.
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(sleep(MAX_WRITER_SLEEP)));
+        while timer.as_mut().poll(cx).is_ready() {
+            timer.set(sleep(MAX_WRITER_SLEEP));
+        }
+        Poll::Pending
     }
 }
 
@@ -78,44 +111,22 @@ impl Schedule {
 pub(crate) struct Turn {
     after: Option<Arc<SetOnce<()>>>,
     own: Option<Begun>,
-    wakes_worker: bool,
 }
 
 impl Turn {
-    /// Returns whether the call must use [`wake_worker`] itself. A one-way call would lose its order.
-    #[cfg(feature = "grpc")]
-    pub(crate) const fn leave_waking_to_call(&mut self) -> bool {
-        self.wakes_worker &= self.own.is_some();
-        self.own.is_none()
-    }
-
-    /// Runs a call on a task of its own. When the call first waits, `continues` decides whether it goes on.
-    #[inline]
-    pub(crate) fn spawn<F: Future<Output = ()> + Send>(
-        self,
-        call: impl FnOnce() -> F + Send + 'static,
-        continues: impl FnOnce() -> bool + Send + 'static,
-    ) -> AbortHandle {
-        let task = spawn(async move {
-            if let Some(after) = &self.after {
-                after.wait().await;
-            }
-            if self.wakes_worker {
-                wake_worker().await;
-            }
-            let (mut call, mut first) = (pin!(call()), Some((self.own, continues)));
-            poll_fn(|cx| {
-                let has_ended = call.as_mut().poll(cx).is_ready()
-                    || first.take().is_some_and(|(_begun, continues)| !continues());
-                if has_ended {
-                    Poll::Ready(())
-                } else {
-                    Poll::Pending
-                }
-            })
-            .await;
-        });
-        task.abort_handle()
+    async fn run(mut self, mut call: BoxFuture<'static, ()>) {
+        if is_simulated() {
+            // Workers that have taken calls in order can begin them in any order. Here the seed decides.
+            requeue().await;
+        }
+        if let Some(after) = self.after {
+            after.wait().await;
+        }
+        poll_fn(|cx| {
+            let _begun = self.own.take();
+            call.as_mut().poll(cx)
+        })
+        .await;
     }
 }
 
@@ -125,5 +136,57 @@ struct Begun(Arc<SetOnce<()>>);
 impl Drop for Begun {
     fn drop(&mut self) {
         let _ = self.0.set(());
+    }
+}
+
+fn is_simulated() -> bool {
+    #[cfg(feature = "testing")]
+    if crate::platform::simulated::Process::current().is_some() {
+        return true;
+    }
+    false
+}
+
+/// Time after which a waiting writer looks at its batch again. Usually a runner wakes it. But if no worker is ever idle, the runners can
+/// stay queued behind a busy handler.
+const MAX_WRITER_SLEEP: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use tokio::{runtime::Builder, sync::oneshot};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_writer_goes_on_if_no_worker_reaches_the_runners() {
+        let busy = Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap();
+        let mut schedule = Schedule::new(Order::BeforeAll);
+        let ((begins, begun), (ends, ended)) = (mpsc::channel(), mpsc::channel());
+        let (finishes, finished) = oneshot::channel();
+        {
+            let _runners = busy.enter();
+            schedule.runners.push(Box::pin(async move {
+                begins.send(()).unwrap();
+                ended.recv().unwrap()
+            }));
+            schedule
+                .runners
+                .push(Box::pin(async move { finishes.send(()).unwrap() }));
+        }
+        let worker = std::thread::spawn(move || busy.block_on(finished));
+        begun.recv().unwrap();
+        tokio::select! {
+            biased;
+            () = sleep(Duration::from_secs(3600)) => panic!("nothing has woken the writer"),
+            () = poll_fn(|cx| schedule.poll_batch(cx)) => {}
+        }
+        ends.send(()).unwrap();
+        worker.join().unwrap().unwrap();
     }
 }

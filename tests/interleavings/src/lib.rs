@@ -22,6 +22,7 @@ macro_rules! checked {
 }
 
 mod lane;
+mod scheduling;
 mod stand_ins;
 mod waiting;
 
@@ -33,16 +34,28 @@ use stand_ins::{link, status};
 
 /// The platform of the product, with several workers.
 mod platform {
+    pub(crate) use std::convert::identity as waking_workers;
+
+    pub(crate) use shuttle::future::{spawn, yield_now as requeue};
+    use shuttle::sync::{Mutex, MutexGuard};
     pub(crate) use tokio::time::Instant;
+
+    pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+        mutex.lock().unwrap()
+    }
 
     pub(crate) fn wake_last(task: &std::task::Waker) {
         task.wake_by_ref();
     }
 }
 
+mod dispatch {
+    pub(crate) use futures_util::future::BoxFuture;
+}
+
 /// The standard library, with the synchronization of shuttle.
 mod scheduled {
-    pub(crate) use std::{fmt, future, mem, ops, pin, task, time};
+    pub(crate) use std::{collections, fmt, future, mem, ops, pin, task, time};
 
     pub(crate) mod sync {
         pub(crate) use std::sync::{Arc, OnceLock, PoisonError, TryLockError, Weak};

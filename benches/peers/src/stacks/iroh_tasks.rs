@@ -1,4 +1,4 @@
-//! Raw iroh with coalesced frames on one bidirectional stream, and one server task per call, as in a server with handlers.
+//! Raw iroh with coalesced frames on one bidirectional stream, and one server task per call.
 
 use bytes::{Bytes, BytesMut};
 use iroh::endpoint::Connection;

@@ -17,7 +17,7 @@ use crate::{
         io::{Broken, RecvHalf, SendHalf},
         stream::{FrameReader, ReadError},
     },
-    platform::wake_last,
+    platform::{has_workers, wake_last},
     wire::Header,
 };
 
@@ -28,7 +28,10 @@ use crate::{
 /// A fixed number, longer turns, or writing only when no task is ready give fewer calls.
 const FRAMES_PER_TURN: RangeInclusive<usize> = 32..=128;
 
-/// Size of a queue that is written even if more frames are expected: two packets.
+/// Lower bound instead of that of [`FRAMES_PER_TURN`] on a runtime with several workers, which can work on more parts at once.
+const MIN_PARALLEL_FRAMES: usize = 16;
+
+/// Size of a queue that is written even if [`Frames::expects_frames`]: two packets.
 const FULL_WRITE_BYTES: usize = 2400;
 
 /// Handles the frames that arrive on a lane.
@@ -52,6 +55,11 @@ pub(crate) trait Frames: Send {
 
     /// Called after a series of calls to [`on_frame`](Self::on_frame), before the pump writes or waits.
     fn on_pause(&mut self) {}
+
+    /// Returns `Pending` while the queued frames wait for the other responses of their batch.
+    fn poll_batch(&mut self, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
 
     /// Returns whether tasks that are ready now will probably queue more frames. The pump has let other tasks run `turns` times since its
     /// last write.
@@ -86,6 +94,7 @@ pub(crate) struct Pump<S, R, F: Frames> {
     writing: Bytes,
     /// Maximum number of frames that are read in one turn.
     turn: usize,
+    min_turn: usize,
     /// Number of frames read since the stream was last found empty.
     together: usize,
     /// Number of times that the queued frames have waited for more frames.
@@ -108,6 +117,11 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
             frames,
             writing: Bytes::new(),
             turn: *FRAMES_PER_TURN.start(),
+            min_turn: if has_workers() {
+                MIN_PARALLEL_FRAMES
+            } else {
+                *FRAMES_PER_TURN.start()
+            },
             together: 0,
             deferred: 0,
             blocked: None,
@@ -179,7 +193,7 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
                 Poll::Ready(Ok(None)) => Ok(Read::Ended),
                 Poll::Ready(Err(error)) => Err(error),
                 Poll::Pending => {
-                    let (min, max) = FRAMES_PER_TURN.into_inner();
+                    let (min, max) = (self.min_turn, *FRAMES_PER_TURN.end());
                     let half = mem::take(&mut self.together) / 2;
                     self.turn = half.max(self.turn - self.turn / 16).clamp(min, max);
                     Ok(Read::Waiting)
@@ -196,7 +210,12 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Result<Write, Broken> {
         loop {
             if self.writing.is_empty() {
-                if (1..FULL_WRITE_BYTES).contains(&self.outbox.queued_bytes())
+                let queued_bytes = self.outbox.queued_bytes();
+                if queued_bytes > 0 && self.deferred == 0 && self.frames.poll_batch(cx).is_pending()
+                {
+                    return Ok(Write::Blocked);
+                }
+                if (1..FULL_WRITE_BYTES).contains(&queued_bytes)
                     && self.frames.expects_frames(self.deferred)
                 {
                     self.deferred += 1;

@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::Notify, task::AbortHandle};
+use futures_util::future::{AbortHandle, AbortRegistration};
+use tokio::sync::Notify;
 
 use crate::{
     admission::{Account, Accounts, Full, Rank},
@@ -24,18 +25,17 @@ use crate::{
 /// Limits of each connection of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of concurrent calls of a client.
+    /// Maximum number of concurrent calls of a client. The default is 1024.
     ///
     /// The server announces this limit, and clients wait before they exceed it. A client that ignores the limit receives
     /// `RESOURCE_EXHAUSTED` at about twice as many calls.
     pub max_calls: u32,
     /// Maximum time between the opening of a stream and its first complete frame. It begins again while data
-    /// arrives on a slow link. Time in which the client is silent does not count.
+    /// arrives on a slow link. Time in which the client is silent does not count. The default is 10 seconds.
     pub first_frame: Duration,
 }
 
 impl Default for Limits {
-    /// 1024 calls; 10 seconds.
     fn default() -> Self {
         Self {
             max_calls: DEFAULT_MAX_CALLS,
@@ -140,8 +140,8 @@ impl Table {
 struct Running {
     /// Distinguishes this call from a later call with the same request id.
     serial: u64,
-    /// Task of the handler, if the call has one.
-    task: Option<AbortHandle>,
+    /// Ends a call of a lane that has waited.
+    abort: Option<AbortHandle>,
     /// Whether the handler has not waited yet. It runs until then, as it would on the task of the lane.
     is_new: bool,
     /// Whether the client has cancelled the call while it was new.
@@ -265,7 +265,7 @@ impl Calls {
         match table.running.entry(id) {
             Entry::Vacant(entry) => entry.insert(Running {
                 serial,
-                task: None,
+                abort: None,
                 is_new,
                 is_cancelled: false,
             }),
@@ -293,42 +293,25 @@ impl Calls {
         call.is_new && table.settle()
     }
 
-    /// Records that a new call waits. Returns `false` if it must end instead.
-    pub(super) fn on_wait(&self, id: RequestId, wake_lanes: impl FnOnce()) -> bool {
+    /// Records that a new call waits. Returns the signal of its cancellation, which may already be set.
+    pub(super) fn on_wait(&self, id: RequestId, wake_lanes: impl FnOnce()) -> AbortRegistration {
+        let (abort, cancelled) = AbortHandle::new_pair();
         let mut table = lock(&self.table);
         let is_closed = table.is_closed;
-        let Some(call) = table
-            .running
-            .get_mut(&id)
-            .filter(|it| !it.is_cancelled && !is_closed)
-        else {
-            return false;
-        };
-        call.is_new = false;
-        if table.settle() {
-            drop(table);
-            wake_lanes();
-        }
-        true
-    }
-
-    /// Sets the task of a call, so that [`cancel`](Self::cancel) can abort it.
-    pub(super) fn set_task(&self, id: RequestId, serial: u64, task: AbortHandle) {
-        let mut table = lock(&self.table);
-        let is_closed = table.is_closed;
-        if let Some(call) = table.running.get_mut(&id)
-            && call.serial == serial
-        {
-            if is_closed && !call.is_new {
-                drop(table);
-                task.abort();
-            } else {
-                call.task = Some(task);
+        match table.running.get_mut(&id) {
+            Some(call) if !call.is_cancelled && !is_closed => {
+                (call.is_new, call.abort) = (false, Some(abort));
+                if table.settle() {
+                    drop(table);
+                    wake_lanes();
+                }
             }
+            _ => abort.abort(),
         }
+        cancelled
     }
 
-    /// Aborts the task of a call, if it is still running.
+    /// Aborts a call, if it is still running.
     ///
     /// The call is removed immediately, because the client may already have begun another call in its place.
     pub(super) fn cancel(&self, id: RequestId) {
@@ -337,11 +320,11 @@ impl Calls {
             return;
         };
         call.is_cancelled = true;
-        if let Some(task) = call.task.take_if(|_| !call.is_new) {
+        if let Some(abort) = call.abort.take() {
             table.running.remove(&id);
             self.count(&table);
             drop(table);
-            task.abort();
+            abort.abort();
         }
     }
 
@@ -349,20 +332,19 @@ impl Calls {
         self.len.store(table.running.len(), Ordering::Release);
     }
 
-    /// Aborts the tasks of all calls at the end of the connection.
+    /// Aborts all calls at the end of the connection.
     pub(super) fn close(&self) {
         let mut table = lock(&self.table);
         // A lane that runs on another thread can still begin a call.
         table.is_closed = true;
-        let tasks = BTreeMap::from_iter(
+        let calls = BTreeMap::from_iter(
             table
                 .running
                 .values_mut()
-                .filter(|call| !call.is_new)
-                .filter_map(|call| Some((call.serial, call.task.take()?))),
+                .filter_map(|call| Some((call.serial, call.abort.take()?))),
         );
         drop(table);
-        tasks.values().for_each(AbortHandle::abort);
+        calls.values().for_each(AbortHandle::abort);
     }
 }
 
@@ -379,15 +361,15 @@ const EXTRA_CALLS: usize = 64;
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn an_id_is_in_use_until_its_call_ends_or_is_cancelled() {
+    #[test]
+    fn an_id_is_in_use_until_its_call_ends_or_is_cancelled() {
         let calls = Calls::new(Limits::default(), Arc::new(CallCount::new(10)));
         let check = |id| calls.check_id(id, Priority::Normal);
         let (id, other) = (RequestId([1; 16]), RequestId([2; 16]));
         assert_eq!(check(RequestId([0; 16])), Err(WireError::RequestId));
         for is_cancelled in [false, true] {
-            let serial = calls.begin(id, Rank::Normal, false).unwrap();
-            calls.set_task(id, serial, tokio::spawn(async {}).abort_handle());
+            let serial = calls.begin(id, Rank::Normal, true).unwrap();
+            calls.on_wait(id, || {});
             assert_eq!(check(id), Err(WireError::RequestId));
             assert_eq!(check(other), Ok(Some(1)));
             if is_cancelled {

@@ -1,14 +1,16 @@
 //! Serves a lane. A [`Schedule`] decides on which task each call begins.
 
-use std::pin::Pin;
 use std::{
-    pin::pin,
+    future::poll_fn,
+    mem,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::Abortable;
 
 use super::{
     state::{ActiveCall, State, deadline},
@@ -169,6 +171,13 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
         self.held.is_none()
     }
 
+    fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.priority == Priority::Critical || self.outbox.is_full() {
+            return Poll::Ready(());
+        }
+        self.schedule.poll_batch(cx)
+    }
+
     fn expects_frames(&mut self, turns: usize) -> bool {
         turns == 0
             && self.schedule.is_parallel()
@@ -245,9 +254,9 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             .state
             .request(target, (head, extras.claim), codec, body);
         let (state, deadline, priority) = (&self.state, request.deadline, self.priority);
-        let reply = |is_new| {
+        let reply = || {
             Ok(Reply {
-                active: state.begin(id, place, is_new)?,
+                active: state.begin(id, place, true)?,
                 outbox: Arc::clone(&self.outbox),
                 codec,
                 priority,
@@ -256,50 +265,31 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             })
         };
         let is_inline = || state.dispatch.is_inline(request.method.path());
-        let (serial, task) = if let Some(turn) = self
-            .schedule
-            .next(header.oneway || request.is_oneway(), is_inline)
-        {
-            let reply = reply(true)?;
-            let (serial, state) = (reply.active.serial(), Arc::clone(state));
-            let call = || {
+        let is_oneway = header.oneway || request.is_oneway();
+        if let Some(turn) = self.schedule.next(is_oneway, is_inline) {
+            let reply = reply()?;
+            let call = async move {
                 let call = reply.active.state.call(request, in_line);
-                reply.send(call)
+                reply.run(pin!(reply.send(call))).await;
             };
-            (
-                serial,
-                turn.spawn(call, move || state.calls.on_wait(id, || state.wake_lanes())),
-            )
-        } else {
-            match state.call(request, in_line).start() {
-                Started::Waits(call) => {
-                    let reply = reply(false)?;
-                    (
-                        reply.active.serial(),
-                        spawn(reply.send(call)).abort_handle(),
-                    )
-                }
-                Started::Done(_) if header.oneway => return Ok(()),
-                Started::Done(result) => {
-                    let Some(large) =
-                        put_result(&mut self.responses, id, codec, state.sizes, result)
-                    else {
-                        return Ok(());
-                    };
-                    let reply = reply(false)?;
-                    (
-                        reply.active.serial(),
-                        spawn(send_large(reply, large)).abort_handle(),
-                    )
+            self.schedule.start(turn, Box::pin(call));
+            return Ok(());
+        }
+        match state.call(request, in_line).start() {
+            Started::Waits(call) => reply()?.spawn(|reply| async move { reply.send(call).await }),
+            Started::Done(_) if header.oneway => {}
+            Started::Done(result) => {
+                if let Some(large) = put_result(&mut self.responses, id, codec, state.sizes, result)
+                {
+                    reply()?.spawn(|reply| async move { send_large(&reply, large).await });
                 }
             }
-        };
-        state.calls.set_task(id, serial, task);
+        }
         Ok(())
     }
 }
 
-/// The way back to the client, for a call that has a task.
+/// The way back to the client, for a call that does not end on the task of its lane.
 struct Reply<L: Link, D: Dispatch> {
     active: ActiveCall<L, D>,
     outbox: Arc<Outbox>,
@@ -310,7 +300,33 @@ struct Reply<L: Link, D: Dispatch> {
 }
 
 impl<L: Link, D: Dispatch> Reply<L, D> {
-    async fn send(mut self, call: HandlerFuture) {
+    /// Runs a new call. A cancellation ends the call only after its first poll, as it would on the task of the lane.
+    async fn run(&self, mut call: Pin<&mut impl Future<Output = ()>>) {
+        if poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx)))
+            .await
+            .is_ready()
+        {
+            return;
+        }
+        // The call has registered this task, and needs no further poll until the task is woken.
+        let mut is_woken = false;
+        let rest = poll_fn(|cx| {
+            if mem::replace(&mut is_woken, true) {
+                call.as_mut().poll(cx)
+            } else {
+                Poll::Pending
+            }
+        });
+        let _ = Abortable::new(rest, self.active.on_wait()).await;
+    }
+
+    /// Continues a call that has begun on the task of the lane.
+    fn spawn<F: Future<Output = ()> + Send + 'static>(self, rest: impl FnOnce(Self) -> F) {
+        let cancelled = self.active.on_wait();
+        spawn(Abortable::new(rest(self), cancelled));
+    }
+
+    async fn send(&self, call: HandlerFuture) {
         let mut result = call.await;
         if !self.is_wanted {
             return;
@@ -445,15 +461,15 @@ fn size_bytes(response: &Response) -> usize {
 }
 
 /// Sends a response that is too large for the lane, or that is a stream, on its own one-way stream.
-async fn send_large<L: Link, D: Dispatch>(reply: Reply<L, D>, response: Response) {
+async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, response: Response) {
     let Reply {
-        active,
-        outbox,
+        ref active,
+        ref outbox,
         codec,
         priority,
         deadline,
         ..
-    } = reply;
+    } = *reply;
     let state = &active.state;
     let stream = state.link.open_uni();
     let exceeded = match state

@@ -23,7 +23,7 @@ use crate::{
         silence,
         stream::{FrameReader, ReadError},
     },
-    platform::{Instant, JoinSet, sleep, sleep_until},
+    platform::{Instant, JoinSet, sleep, sleep_until, waking_workers},
     status::OneLine,
     wire::{FrameType, Header, WireError},
 };
@@ -259,7 +259,7 @@ async fn serve_stream<L: Link, D: Dispatch>(
                 state.on_first_frame(None);
                 // Boxed, because the future of a lane exists for as long as the connection and would otherwise have the size of both.
                 let call = stream::serve(state, send, reader, header, payload);
-                return Box::pin(call).await;
+                return waking_workers(Box::pin(call)).await;
             }
             FrameType::Ping => {
                 let hello = Greeting::decode(&payload);

@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use futures_util::future::AbortRegistration;
 use tokio::sync::{Notify, SetOnce};
 
 use super::{
@@ -292,7 +293,8 @@ impl<L: Link, D: Dispatch> State<L, D> {
             state: Arc::clone(self),
             id,
             serial,
-            place: Some(place),
+            place,
+            has_place: AtomicBool::new(true),
         })
     }
 
@@ -394,7 +396,8 @@ pub(super) struct ActiveCall<L: Link, D: Dispatch> {
     pub(super) state: Arc<State<L, D>>,
     id: RequestId,
     serial: u64,
-    place: Option<Rank>,
+    place: Rank,
+    has_place: AtomicBool,
 }
 
 impl<L: Link, D: Dispatch> ActiveCall<L, D> {
@@ -402,21 +405,25 @@ impl<L: Link, D: Dispatch> ActiveCall<L, D> {
         self.id
     }
 
-    pub(super) fn serial(&self) -> u64 {
-        self.serial
+    /// Records that a new call waits, and returns the signal of its cancellation.
+    pub(super) fn on_wait(&self) -> AbortRegistration {
+        self.state
+            .calls
+            .on_wait(self.id, || self.state.wake_lanes())
     }
 
     /// Frees the place of the peer, which may call again as soon as it has the response.
-    pub(super) fn free_place(&mut self) {
-        if let Some(place) = self.place.take() {
-            self.state.calls.peer_calls.sub(place);
+    pub(super) fn free_place(&self) {
+        if self.has_place.swap(false, Ordering::Relaxed) {
+            self.state.calls.peer_calls.sub(self.place);
         }
     }
 }
 
 impl<L: Link, D: Dispatch> Drop for ActiveCall<L, D> {
     fn drop(&mut self) {
-        if self.state.calls.end(self.id, self.serial, self.place) {
+        let place = self.has_place.get_mut().then_some(self.place);
+        if self.state.calls.end(self.id, self.serial, place) {
             self.state.wake_lanes();
         }
         self.state.end_lanes_if_drained();

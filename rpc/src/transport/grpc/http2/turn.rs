@@ -20,6 +20,10 @@ pub(crate) struct LastTurn {
 }
 
 impl LastTurn {
+    pub(crate) const fn has_yielded(&self) -> bool {
+        self.has_yielded
+    }
+
     /// Returns `Ready` when the task should poll `h2`.
     pub(crate) fn poll(&mut self, cx: &Context<'_>, calls: usize, traffic: &Traffic) -> Poll<()> {
         let before = mem::replace(&mut self.total_bytes, traffic.total_bytes());

@@ -10,7 +10,6 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use futures_util::{FutureExt as _, future::OptionFuture};
@@ -31,6 +30,7 @@ use super::{
     respond::serve_call,
     shutdown::{ConnectionShutdown, NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
+    woken::observed,
 };
 use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
@@ -48,7 +48,7 @@ use crate::{
 use crate::{
     call::{InLine, Line},
     platform,
-    server::{Order, Schedule, Turn},
+    server::{MAX_BATCH_TIME, Order, Schedule},
 };
 
 /// Admits a connection, and serves its calls until the client closes it or stops responding, or until the server has drained it.
@@ -74,7 +74,15 @@ where
     let (io, returned) = ReturnOnDrop::new(io);
     let io = Metered::new(DelayedPingAck::new(io, &drains), &receive_buffer);
     let h2 = Box::pin(shake_hands(shared, Gather::new(io, &receive_buffer))).await?;
-    let is_responding = serve_calls(shared, h2, &receive_buffer, &drains, connection, tcp).await;
+    let is_responding = observed(pin!(serve_calls(
+        shared,
+        h2,
+        &receive_buffer,
+        &drains,
+        connection,
+        tcp
+    )))
+    .await;
     drop(presence);
     if let Ok(io) = returned.await
         && is_responding
@@ -151,6 +159,9 @@ where
         };
         let accepted = poll_fn(|cx| {
             if batch.is_empty() {
+                if !turn.has_yielded() {
+                    ready!(schedule.poll_batch(cx));
+                }
                 ready!(turn.poll(
                     cx,
                     connection.calls.load(Ordering::Relaxed),
@@ -256,10 +267,12 @@ fn start_batch(
                 request.body_mut().may_stall();
             }
             let path = request.uri().path();
-            let mut turn = schedule.next(method.is_some_and(|it| it.oneway), || {
+            let is_oneway = method.is_some_and(|it| it.oneway);
+            let turn = schedule.next(is_oneway, || {
                 router.is_inline(path) && connection.tonic_service(&request).is_none()
             });
-            let wakes_worker = turn.as_mut().is_some_and(Turn::leave_waking_to_call);
+            // A one-way call would lose its order.
+            let wakes_worker = turn.is_some() && !is_oneway;
             let mut call = Box::pin(serve_call(
                 Arc::clone(connection),
                 request,
@@ -268,7 +281,7 @@ fn start_batch(
                 in_line,
             ));
             if let Some(turn) = turn {
-                turn.spawn(|| call, || true);
+                schedule.start(turn, call);
             } else if call.as_mut().now_or_never().is_none() {
                 // The task polls the call again and registers its own waker, so an earlier wake-up can be ignored.
                 platform::spawn(call);
@@ -299,9 +312,6 @@ fn join_line(
     request.extensions_mut().insert(Arc::clone(&in_line.0));
     Some(in_line)
 }
-
-/// Time after which completed responses no longer wait for the other handlers of their batch.
-const MAX_BATCH_TIME: Duration = Duration::from_millis(1);
 
 /// Logs the error of a connection, as a warning if the client exceeded a limit.
 fn broke(connection: &ConnectionContext, error: &h2::Error) {

@@ -23,6 +23,7 @@ mod tower;
 mod unsent;
 #[cfg(feature = "grpc-web")]
 mod web;
+mod woken;
 
 #[cfg(unix)]
 pub(super) use self::listener::BACKLOG;

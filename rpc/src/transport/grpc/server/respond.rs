@@ -17,6 +17,7 @@ use super::{
     call::refused,
     connection::{ConnectionContext, ResponseBody, response_not_read},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
+    woken::wakes_connection,
 };
 
 use crate::transport::grpc::{
@@ -47,9 +48,10 @@ pub(super) fn serve_call(
         }
         let answered = call.watch(&mut request);
         // Boxed, so that a stream that lasts long does not keep the memory of this future.
-        let answer = Box::pin(connection.answer(refusal, request)).inspect(|_| answered());
-        // Reading the request may have woken the connection, to open its window.
-        if wakes_worker {
+        let (answer, has_woken) =
+            wakes_connection(|| Box::pin(connection.answer(refusal, request)));
+        let answer = answer.inspect(|_| answered());
+        if wakes_worker && has_woken {
             wake_worker().await;
         }
         let answer = match &in_line {
