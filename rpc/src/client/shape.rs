@@ -73,7 +73,11 @@ impl<C: Dispatch> Client<C> {
             .await;
         match call.captured(result) {
             Ok(mut response) => match response.body.take_one() {
-                Some(message) => call.decode(codec, message, response.body),
+                Some(message) => {
+                    // The allocator can then reuse the memory of the request for the response.
+                    drop(request);
+                    call.decode(codec, message, response.body)
+                }
                 None => Box::pin(self.read_one(&mut call, codec, response, None)).await,
             },
             Err(status) if call.may_encode_again(&status, codec) => {

@@ -29,7 +29,7 @@ use crate::{
     status::{Result, Status},
 };
 
-/// A pool of connections to peers, shared by all services and clients.
+/// A pool of connections to peers, for all services and clients. Most programs use `connect` instead, which creates a pool.
 ///
 /// # Connections
 /// The pool opens the first connection to a peer when the first call is made. Calls wait, within their deadline, for an attempt that is
@@ -324,6 +324,7 @@ impl<C: Connect> PooledChannel<C> {
 }
 
 impl<C: Connect> PooledChannel<C> {
+    #[inline(always)]
     fn send(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         let attempts = Attempts::new(&self.target, &self.deliveries, self.retries, &request);
         send(attempts, &self.target.kept_bytes, request)
@@ -363,7 +364,9 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
         if request.is_oneway() || self.deliveries.is_closed() {
             return Box::pin(self.dispatch(request));
         }
-        Box::pin(self.send(request))
+        // `Box::pin` would allocate afterwards, and then copy the whole future, most of which is not yet initialized.
+        let call = Box::write(Box::new_uninit(), self.send(request));
+        Box::into_pin(call)
     }
 
     fn destination(&self) -> Option<Destination> {

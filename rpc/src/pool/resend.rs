@@ -48,8 +48,8 @@ const MAX_RESENDS: u32 = 1000;
 pub(super) struct Attempts<'a, C: Connect> {
     target: &'a Arc<Target<C>>,
     channel: &'a Deliveries,
-    /// Connection of the attempt that has failed. `None` if no connection could be opened.
-    lease: Option<Lease<C>>,
+    /// Connection of the attempt that has failed. `None` if no connection could be opened. Boxed, because few attempts fail.
+    lease: Option<Box<Lease<C>>>,
     /// Whether the call is retried if a handler may have seen it.
     is_retried: bool,
     /// Whether the call waits for its server until its deadline.
@@ -152,7 +152,7 @@ impl<C: Connect> Policy for Attempts<'_, C> {
             }
             Err(status) => {
                 lease.has_failed = Outlier::is_failure(&status);
-                self.lease = Some(lease);
+                self.lease = Some(Box::new(lease));
                 Err(status)
             }
         }
