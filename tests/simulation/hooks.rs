@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use blixard_rpc::{
-    Channel, Code, Layer, Memory, Router,
+    CallOptions, Channel, Code, Group, Layer, Memory, Router,
     call::Request,
     connect, iroh_service,
     middleware::{Limit, Next, from_fn},
@@ -147,4 +147,47 @@ fn each_connection_ends_the_subscription_of_the_previous_login() {
         }
         Ok(())
     });
+}
+
+#[test]
+fn a_login_moves_to_the_restarted_server() {
+    for case in 0..4 {
+        let [is_grpc, is_group] = [1, 2].map(|bit| case & bit > 0);
+        simulate(case, async |sim| {
+            let hub = sim.host("hub");
+            let start = || {
+                hub.run(
+                    serve(desk())
+                        .key(hub.key())
+                        .bind("any:1")
+                        .grpc("any:80")
+                        .spawn(),
+                )
+            };
+            let first = start().await?;
+            let target = if is_grpc {
+                "http://hub".into()
+            } else {
+                first.ticket()
+            };
+            let login = async |to| DeskClient::new(to).wait(1).await;
+            let channel = if is_group {
+                Group::connect([target])
+                    .on_connect(login)
+                    .lazy()
+                    .await?
+                    .channel()
+            } else {
+                connect(target).on_connect(login).lazy().await?
+            };
+            let client = DeskClient::new(channel)
+                .with(CallOptions::new().deadline(10 * SECOND).wait_for_server());
+            let restart = async {
+                sleep(500 * MS).await;
+                hub.crash();
+                start().await
+            };
+            tokio::try_join!(client.wait(0), restart).map(drop)
+        });
+    }
 }

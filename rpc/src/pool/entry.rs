@@ -3,6 +3,8 @@
 
 use std::sync::atomic::AtomicUsize;
 use std::{
+    error::Error as _,
+    future::pending,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -24,7 +26,7 @@ use crate::{
     code::Code,
     connection::ChannelState,
     connection::{Destination, NetworkPath},
-    dispatch::{Connect, Dispatch as _, Refused},
+    dispatch::{Connect, Dispatch as _, Refused, Silent},
     platform::after,
     platform::lock,
     platform::random_u64,
@@ -463,9 +465,15 @@ async fn dial_and_watch<C: Connect>(
     let limit = config.connect_timeout;
     let events = Arc::clone(&entry.upgrade()?.events);
     let (hooks, mut login) = (events.hooks.get().filter(|it| it.login.is_some()), None);
+    let mut replacement = None;
     let result = loop {
         let began = Instant::now();
-        let result = timeout(limit, connect.connect(&peer)).await;
+        // A server that goes silent in each login must not keep the calls waiting for ever.
+        let may_replace = replacement.is_none();
+        let result = match replacement.take() {
+            Some(connection) => Ok(Ok(connection)),
+            None => timeout(limit, connect.connect(&peer)).await,
+        };
         let (result, is_silent) = match result {
             Ok(result) => (result, began.elapsed() >= REFUSED_WITHIN),
             Err(_) => (Err(Status::unavailable(no_answer(limit))), true),
@@ -474,7 +482,14 @@ async fn dial_and_watch<C: Connect>(
             (Ok(connection), Some(hooks)) => {
                 let earlier = entry.upgrade()?.lock().login.take();
                 drop(earlier);
-                match Box::pin(hooks.log_in(connection.clone(), &peer, limit)).await {
+                let logged_in = select! {
+                    result = Box::pin(hooks.log_in(connection.clone(), &peer, limit)) => result,
+                    next = Box::pin(replace_if_silent(&*connect, &peer, &connection)), if may_replace => {
+                        replacement = Some(next);
+                        continue;
+                    }
+                };
+                match logged_in {
                     Ok(done) => {
                         login = Some(done);
                         Ok(connection)
@@ -547,6 +562,24 @@ async fn dial_and_watch<C: Connect>(
                 }
             }
         }
+    }
+}
+
+/// Opens another connection when this one goes silent, because its server may have restarted. Otherwise it never returns.
+async fn replace_if_silent<C: Connect>(
+    connect: &C,
+    peer: &C::Peer,
+    connection: &C::Connection,
+) -> C::Connection {
+    let reason = C::closed(connection).await;
+    if !reason.source().is_some_and(|it| it.is::<Silent>()) {
+        return pending().await;
+    }
+    loop {
+        if let Ok(next) = connect.connect(peer).await {
+            return next;
+        }
+        sleep(RESTART_INTERVAL).await;
     }
 }
 
