@@ -46,15 +46,19 @@ impl SessionArgs {
     ) -> Result<()> {
         let interrupted = interrupt()?;
         let session = self.open(self.max_time).await?;
-        if let Some(deadline) = session.deadline {
-            exit_after(sleep_until(deadline), Exit::Failed);
-        }
+        let watchdog = session
+            .deadline
+            .map(|it| exit_after(sleep_until(it), Exit::Failed));
         let result = tokio::select! {
             biased;
             () = interrupted => Err(Error::silent(Exit::Interrupted)),
             error = session.expired() => Err(error),
             result = command(&session) => result,
         };
+        // The time that a child needs to exit does not count against the deadline.
+        if let Some(watchdog) = watchdog {
+            watchdog.abort();
+        }
         session.remote.close().await;
         result.map_err(|error| session.remote.advise(error))
     }
@@ -156,10 +160,13 @@ pub(crate) fn interrupt() -> Result<impl Future<Output = ()>> {
 }
 
 /// Ends the process shortly after an event. The command cannot react itself while the reader of its output pauses.
-fn exit_after(event: impl Future<Output = ()> + Send + 'static, exit: Exit) {
+fn exit_after(
+    event: impl Future<Output = ()> + Send + 'static,
+    exit: Exit,
+) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move {
         event.await;
         sleep(Duration::from_secs(1)).await;
         process::exit(exit as i32);
-    });
+    })
 }

@@ -1,5 +1,7 @@
 //! Local sockets and child processes as targets, and one server on all transports.
 
+use std::{env, net::UdpSocket, process::Command, time::Duration};
+
 use blixard_harness::{secrets::Secrets, tools::find};
 use blixard_rpc::{
     Code, Router, connect,
@@ -70,6 +72,15 @@ async fn commands_take_local_sockets_and_children() {
     ] {
         user.ok(&format!("blixard call {target} {GREET}")).await;
     }
+    // The command waits for a child that saves its state. The child must not keep the output open, or the test would wait instead.
+    user.write(
+        "saves.sh",
+        "exec 2>/dev/null; python3 'a bridge.py'; sleep 0.3; touch saved.txt",
+    );
+    user.ok(&format!(
+        "blixard call --exec 'sh saves.sh' {GREET} && test -e saved.txt"
+    ))
+    .await;
     user.fails("blixard list --exec 'echo Welcome'", 3, "Welcome")
         .await;
     user.fails("blixard list --exec ''", 2, "needs a command")
@@ -112,7 +123,7 @@ async fn offers_are_refused() {
         connect("local:./app.sock"),
         connect("local:./a.sock, local:./b.sock"),
         connect("guest").stream(tokio::io::empty()),
-        connect("worker").child(std::process::Command::new("true")),
+        connect("worker").child(Command::new("true")),
     ] {
         let status = connecting.lazy().offer(Router::new()).await.unwrap_err();
         assert!(
@@ -121,4 +132,27 @@ async fn offers_are_refused() {
             "{status}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_program_goes_on_after_a_failed_start() {
+    const IS_CHILD: &str = "BLIXARD_TEST_TAKES_STDIO";
+    if env::var_os(IS_CHILD).is_some() {
+        let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let server = serve(Router::new())
+            .stdio()
+            .grace(Duration::ZERO)
+            .bind(taken.local_addr().unwrap());
+        server.spawn().await.unwrap_err();
+        // A server that had started would end the process after 5 seconds.
+        return tokio::time::sleep(Duration::from_secs(6)).await;
+    }
+    let output = Command::new(env::current_exe().unwrap())
+        .arg("a_program_goes_on_after_a_failed_start")
+        .env(IS_CHILD, "1")
+        .output()
+        .unwrap();
+    // The report is on standard error, because the server has taken the standard output.
+    let report = String::from_utf8_lossy(&output.stderr);
+    assert!(report.contains(" 1 passed"), "{output:?}");
 }

@@ -109,8 +109,12 @@ impl Expose {
             .filter(|(applies, _)| *applies)
             .for_each(|(_, hint)| output.hint(hint));
         signals.next().await;
+        let shutdown = async {
+            server.shutdown().await;
+            remote.close().await;
+        };
         tokio::select! {
-            () = server.shutdown() => {}
+            () = shutdown => {}
             () = signals.next() => {}
         }
         Ok(())

@@ -43,12 +43,17 @@ pub(crate) struct Ping {
 impl Ping {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
         let remote = self.target.open().await?;
+        let result = self.report(&remote, output).await;
+        remote.close().await;
+        result
+    }
+
+    async fn report(&self, remote: &Remote, output: Output) -> Result<()> {
         let mut results = Vec::new();
         let result = tokio::select! {
-            result = self.repeat(&remote, &mut results, output) => result,
+            result = self.repeat(remote, &mut results, output) => result,
             () = interrupt()? => Err(Error::silent(Exit::Interrupted)),
         };
-        remote.close().await;
         let mut times: Vec<f64> = results.iter().flatten().copied().collect();
         times.sort_by(f64::total_cmp);
         let (Some(min), Some(max)) = (times.first(), times.last()) else {

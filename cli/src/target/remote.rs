@@ -269,8 +269,11 @@ impl Remote {
     pub(crate) async fn close(&self) {
         // Calls by path are never one-way, so their callers have received all errors.
         let _ = self.channel().close().await;
-        if let Transport::Iroh { endpoint, .. } = &self.0 {
-            let _ = timeout(CLOSE_TIME, endpoint.close()).await;
+        match &self.0 {
+            Transport::Iroh { endpoint, .. } => {
+                let _ = timeout(CLOSE_TIME, endpoint.close()).await;
+            }
+            Transport::Grpc(channel) => channel.peer().exited().await,
         }
     }
 }

@@ -42,13 +42,15 @@ impl OverGrpc {
 
     /// Opens the sockets, and passes them to the runner. Also returns the target of the first local socket.
     ///
-    /// `stop` is cancelled when the parent has gone, or when no client can arrive any more.
+    /// `stop` is cancelled when the parent has gone, or when no client can arrive any more. The caller cancels `failed` if the server
+    /// does not start.
     pub(super) async fn add_to(
         self,
         runner: ServiceRunner,
         has_iroh: bool,
         grace: Duration,
         stop: &CancellationToken,
+        failed: CancellationToken,
     ) -> Result<(ServiceRunner, Option<String>)> {
         #[cfg(feature = "testing")]
         if self.has_local() && crate::platform::simulated::Process::current().is_some() {
@@ -86,7 +88,7 @@ impl OverGrpc {
             streams.push(SingleConnection::new(stream, guard.clone()));
         }
         if self.has_stdio {
-            let stdio = take_stdio(grace.saturating_add(GRACE)).map_err(|error| {
+            let stdio = take_stdio(grace.saturating_add(GRACE), failed).map_err(|error| {
                 Status::failed_precondition(format!(
                     "cannot serve on standard input and output: {error}"
                 ))

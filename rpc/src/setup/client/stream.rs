@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use super::settings::{Settings, offer_needs_iroh};
 use crate::{
-    call::{GRACE, Request, Response},
+    call::{Request, Response},
     dispatch::{BoxFuture, Channel, Dispatch},
-    platform::timeout,
     pool::{Pool, PooledChannel},
     status::{Result, Status},
     transport::grpc::{GrpcConnector, GrpcPeer, LocalTarget},
@@ -58,8 +57,7 @@ impl Dispatch for OverStream {
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             let closed = self.0.close_channel().await;
-            // A call in flight keeps the stream open. Otherwise a child is killed after `GRACE`.
-            let _ = timeout(GRACE + Duration::from_secs(1), self.1.closed()).await;
+            self.1.closed().await;
             closed
         })
     }

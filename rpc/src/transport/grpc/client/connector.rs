@@ -55,7 +55,8 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Value of the `user-agent` header, in the format that the gRPC specification recommends.
 const USER_AGENT: &str = concat!("grpc-rust-blixard/", env!("CARGO_PKG_VERSION"));
 
-/// Connects to gRPC servers, either for a [`Pool`](crate::Pool) or for a single connection.
+/// Connects to gRPC servers, either for a [`Pool`](crate::Pool) or for a single connection. Prefer [`connect`](crate::connect) to
+/// open a channel, with [`grpc`](crate::setup::Connecting::grpc) for these settings.
 ///
 /// Calls use HTTP/2 directly and have less overhead than calls over tonic's `Channel`. To call over a `Channel`, use
 /// [`Grpc`](crate::transport::grpc::Grpc).
@@ -218,7 +219,8 @@ impl GrpcConnector {
     }
 
     /// Sets the minimum interval between pings that the servers allow, with and without calls in flight.
-    /// [`GrpcServer`](crate::transport::grpc::GrpcServer) has no minimum, so [`Duration::ZERO`] is fine for it.
+    /// [`GrpcServer`](crate::transport::grpc::GrpcServer) has no minimum, so [`Duration::ZERO`] is fine for it. The default is 300
+    /// seconds, and 7200 seconds without calls.
     #[must_use]
     pub fn permitted_ping_interval(mut self, interval: Duration) -> Self {
         self.ping_rules.permitted_interval = Some(interval);
@@ -512,12 +514,22 @@ pub struct GrpcPeer {
 }
 
 impl GrpcPeer {
-    /// Returns a server that runs as a child process. Each connection starts `command`, and errors call the server `name`.
+    /// Returns a server that runs as a child process. Prefer [`Connecting::child`](crate::setup::Connecting::child), which keeps a pool
+    /// from ending an idle child or starting a second.
     ///
-    /// Prefer [`Connecting::child`](crate::setup::Connecting::child), which keeps a pool from ending an idle child or starting a second.
+    /// Each connection starts `command`, and errors call the server `name`.
     #[must_use]
     pub fn child(name: impl Into<String>, command: std::process::Command) -> Self {
         Self::local(LocalTarget::child(name.into(), command))
+    }
+
+    /// Waits until the processes of a [`child`](Self::child) have exited. Call it after you have closed the channel.
+    ///
+    /// A child that stays is killed after 5 seconds. The wait ends after 6 seconds if a call is still in flight.
+    pub async fn exited(&self) {
+        if let Some(target) = &self.local {
+            target.closed().await;
+        }
     }
 
     pub(crate) fn local(target: LocalTarget) -> Self {

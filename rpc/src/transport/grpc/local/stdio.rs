@@ -12,15 +12,19 @@ use std::{
 use bytes::Bytes;
 use futures_util::stream::poll_fn;
 use tokio::sync::mpsc;
-use tokio_util::io::StreamReader;
+use tokio_util::{io::StreamReader, sync::CancellationToken};
 
 use crate::{platform::print_warning, transport::grpc::socket::ByteStream};
 
 /// Takes the standard input and output away from the rest of the program. The process exits at most `exit_after` after the end
-/// of the connection, because a parent that is dead or behind `ssh` cannot kill a child that hangs.
+/// of the connection, because a parent that is dead or behind `ssh` cannot kill a child that hangs. A program whose server
+/// has `failed` to start decides itself whether it goes on.
 ///
 /// Both are used in blocking mode, because other processes may share them.
-pub(crate) fn take_stdio(exit_after: Duration) -> io::Result<ByteStream> {
+pub(crate) fn take_stdio(
+    exit_after: Duration,
+    failed: CancellationToken,
+) -> io::Result<ByteStream> {
     static IS_TAKEN: AtomicBool = AtomicBool::new(false);
     if IS_TAKEN.swap(true, Ordering::Relaxed) {
         return Err(io::Error::other(
@@ -35,13 +39,13 @@ pub(crate) fn take_stdio(exit_after: Duration) -> io::Result<ByteStream> {
     let (input, output) = detach()?;
     // The shutdown of a runtime would wait for a read of `tokio::io::stdin`, and so for the client.
     let (sender, mut chunks) = mpsc::channel(MAX_CHUNKS);
+    let end = EndsProcess(exit_after, failed.clone());
     thread::Builder::new()
         .name("rpc-stdin".into())
         .spawn(move || {
-            let _end = EndsProcess(exit_after);
+            let _end = EndsProcess(exit_after, failed);
             forward(input, sender);
         })?;
-    let end = EndsProcess(exit_after);
     let input = StreamReader::new(poll_fn(move |cx| {
         let _end = &end;
         chunks.poll_recv(cx)
@@ -52,17 +56,23 @@ pub(crate) fn take_stdio(exit_after: Duration) -> io::Result<ByteStream> {
     )))
 }
 
-/// Ends the process this long after the value is dropped.
-struct EndsProcess(Duration);
+/// Ends the process this long after the value is dropped, unless the token is cancelled.
+struct EndsProcess(Duration, CancellationToken);
 
 impl Drop for EndsProcess {
     fn drop(&mut self) {
-        let Self(time) = *self;
-        let _ = thread::Builder::new().name("rpc-exit".into()).spawn(move || {
-thread::sleep(time);
-print_warning(&format!("exiting, because the client on standard input has been gone for {time:?} (`Serve::grace`)"));
-process::exit(1);
-});
+        static IS_EXITING: AtomicBool = AtomicBool::new(false);
+        let (time, failed) = (self.0, self.1.clone());
+        let exit = move || {
+            thread::sleep(time);
+            if !failed.is_cancelled() && !IS_EXITING.swap(true, Ordering::Relaxed) {
+                print_warning(&format!(
+                    "exiting, because the client on standard input has been gone for {time:?} (`Serve::grace`)"
+                ));
+                process::exit(1);
+            }
+        };
+        let _ = thread::Builder::new().name("rpc-exit".into()).spawn(exit);
     }
 }
 

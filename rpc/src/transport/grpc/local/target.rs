@@ -7,14 +7,16 @@ use std::{
     panic::AssertUnwindSafe,
     process::Command,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::{child::ChildPipes, stray_output::StrayOutput, system};
 use crate::{
+    call::GRACE,
     dispatch::BoxFuture,
-    platform::lock,
+    platform::{lock, timeout},
     status::{Result, Status},
     transport::grpc::socket::ByteStream,
 };
@@ -72,10 +74,12 @@ impl LocalTarget {
     }
 
     /// Waits until all streams to the server are closed, and all its processes have exited.
+    ///
+    /// A call in flight keeps its stream open, so the wait has a limit. Otherwise a child is killed after [`GRACE`].
     pub(crate) async fn closed(&self) {
         if let Self::Stream(opener) = self {
             opener.streams.close();
-            opener.streams.wait().await;
+            let _ = timeout(GRACE + Duration::from_secs(1), opener.streams.wait()).await;
         }
     }
 
