@@ -28,35 +28,37 @@ pub struct TransportConfig {
     pub cluster: String,
     /// Id of this member.
     pub id: MemberId,
-    /// Transport for outgoing calls. [`Transport::set_mode`](crate::Transport::set_mode) changes the mode at run time.
+    /// Transport for outgoing calls. [`Transport::set_mode`](crate::Transport::set_mode) changes the mode at run time. The default is
+    /// `Iroh`.
     pub mode: Mode,
     /// Accepts the id that a sender states where the transport authenticates no callers: in memory, and over gRPC without TLS. For tests
-    /// only.
+    /// only. The default is `false`.
     pub insecure: bool,
     /// Shortest election timeout of the engine. Older queued votes are dropped, and responses to votes and heartbeats are awaited at most
-    /// this long.
+    /// this long. The default is 1 second.
     pub election_timeout: Duration,
-    /// Maximum age of a queued message. Older messages are dropped.
+    /// Maximum age of a queued message. Older messages are dropped. The default is 30 seconds.
     pub stale_after: Duration,
-    /// Limits per peer for queued election messages, and for unanswered requests.
+    /// Limits per peer for queued election messages, and for unanswered requests. The default is 64 messages and 1 MiB.
     pub election: QueueLimits,
-    /// Limits per peer for heartbeats.
+    /// Limits per peer for heartbeats. The default is 1024 messages and 4 MiB.
     pub heartbeat: QueueLimits,
-    /// Limits per peer for log messages.
+    /// Limits per peer for log messages. The default is 4096 messages and 32 MiB.
     pub log_append: QueueLimits,
-    /// Limits for unacknowledged messages on the stream of a class. The last batch may exceed them.
+    /// Limits for unacknowledged messages on the stream of a class. The last batch may exceed them. The default is 4096 messages and 8
+    /// MiB.
     ///
     /// The number of one-way messages is also limited by the round-trip time: to 512 per millisecond, but not to less than 1024.
     pub in_flight: QueueLimits,
-    /// Time for which log messages are held back so that more of them share a batch, at most [`MAX_WINDOW`].
+    /// Time for which log messages are held back so that more of them share a batch, at most [`MAX_WINDOW`]. The default is 0 ms.
     ///
     /// With zero, a batch is sent whenever the stream accepts one. Under load this also produces large batches.
     pub append_window: Duration,
-    /// Time without an acknowledgement, while one is due, after which a peer is [suspect](crate::Standing). After twice this time the peer
-    /// is down, and its stream is closed.
+    /// Time without an acknowledgement, while one is due, after which a peer is [suspect](crate::Standing). After twice this time the
+    /// peer is down, and its stream is closed. The default is 1 second.
     pub suspect_after: Duration,
     /// Interval between attempts to connect to an unreachable peer. Jitter can halve it. Calls in between fail immediately with
-    /// [`Unreachable`](crate::SendError::Unreachable).
+    /// [`Unreachable`](crate::SendError::Unreachable). The default is 2 seconds.
     ///
     /// An incoming call from the peer triggers an attempt immediately, but at most once per second, and less often while the attempts fail.
     /// It also closes connections without an acknowledgement for `suspect_after`, because a peer that was killed and has restarted does not
@@ -78,19 +80,22 @@ pub struct QueueLimits {
 /// Settings for sending and receiving snapshots.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotConfig {
-    /// Directory for incoming snapshots. At start, the transport removes files that an earlier run of the same member has left there.
+    /// Directory for incoming snapshots. At start, the transport removes files that an earlier run of the same member has left there. The
+    /// default is the system's temporary directory, where a restarted member finds its files again.
     ///
     /// The directory should be on the same file system as the engine's snapshots, so that a snapshot can be moved instead of copied.
     pub directory: PathBuf,
-    /// Maximum upload rate over all peers together, in bytes per second: at least 1 MiB, or `None` for no limit.
+    /// Maximum upload rate over all peers together, in bytes per second: at least 1 MiB, or `None` for no limit. The default is 100 MiB
+    /// per second, which leaves capacity on a gigabit link.
     pub bytes_per_second: Option<u64>,
-    /// Maximum size of an incoming snapshot, in bytes.
+    /// Maximum size of an incoming snapshot, in bytes. The default is 64 GiB.
     pub max_bytes: u64,
-    /// Time without progress after which either side cancels an upload. Must be longer than the transfer time of a 1 MiB chunk.
+    /// Time without progress after which either side cancels an upload. Must be longer than the transfer time of a 1 MiB chunk. The
+    /// default is 10 seconds.
     pub idle_timeout: Duration,
-    /// Time for which an upload without progress is retried.
+    /// Time for which an upload without progress is retried. The default is 60 seconds.
     pub give_up_after: Duration,
-    /// Time for which an incomplete snapshot is kept, so that the upload can resume.
+    /// Time for which an incomplete snapshot is kept, so that the upload can resume. The default is 600 seconds.
     pub keep_partial: Duration,
 }
 
@@ -203,8 +208,6 @@ impl TransportConfig {
 }
 
 impl Default for SnapshotConfig {
-    /// Uses the system's temporary directory, where a restarted member finds its files again; 100 MiB per second, which leaves capacity on
-    /// a gigabit link; and at most 64 GiB per snapshot.
     fn default() -> Self {
         Self {
             directory: std::env::temp_dir(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Standing of a peer in one class.
+/// Health of a peer in one class of messages: up, suspect or down.
 ///
 /// Only acknowledgements of the same class determine the standing: acknowledged heartbeats do not show that the log makes progress.
 ///

@@ -4,6 +4,15 @@ use std::fmt;
 
 /// Outcome of a call. The numbers and meanings are those of the [gRPC status
 /// codes](https://grpc.github.io/grpc/core/md_doc_statuscodes.html).
+///
+/// # Examples
+/// ```
+/// use blixard_rpc::{Code, Status};
+///
+/// let code = Status::not_found("there is no order 7").code();
+/// assert_eq!(code, Code::NotFound);
+/// assert_eq!((code.number(), code.name()), (5, "NOT_FOUND"));
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Code {

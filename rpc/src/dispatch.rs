@@ -116,7 +116,7 @@ pub trait Dispatch: Send + Sync + 'static {
         false
     }
 
-    /// Returns the destination below this dispatch.
+    /// Returns the connection, server or group to which this dispatch leads.
     ///
     /// Without a destination, [`Channel::flush`] covers only the calls through that channel, and
     /// [`Channel::states`] has to sample the state.
@@ -160,7 +160,7 @@ pub trait Layer: Send + Sync + 'static {
     /// Wraps `inner`.
     fn layer<D: Dispatch>(&self, inner: D) -> Self::Dispatch<D>;
 
-    /// Returns the standing of a peer, if this layer distinguishes callers. Servers call this method after the handshake of a connection,
+    /// Returns the rank of a peer, if this layer distinguishes callers. Servers call this method after the handshake of a connection,
     /// and share their limits accordingly.
     ///
     /// The default implementation returns `None`: the layer does not distinguish callers.
@@ -299,6 +299,19 @@ impl fmt::Display for Refused {
 impl std::error::Error for Refused {}
 
 /// A type-erased [`Dispatch`] that is cheap to clone: the default channel of generated clients.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+/// # use blixard_rpc::{Channel, Code, Memory, Router, reflection::ReflectionClient};
+/// let channel = Channel::new(Memory::new(Router::new().partial_reflection()));
+/// let mut client = ReflectionClient::new(channel.clone()); // or a generated client
+/// assert!(client.services().await.is_ok());
+///
+/// channel.close().await?; // also closes the clones
+/// assert_eq!(client.services().await.unwrap_err().code(), Code::FailedPrecondition);
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Channel {
     inner: Arc<dyn Erased>,
@@ -343,7 +356,7 @@ impl Channel {
     }
 
     /// Waits until the server has handled the one-way calls that clients have made so far to the
-    /// destination of this channel, through any handle. The deadlines of these calls limit the wait.
+    /// server or group of this channel, through any handle. The deadlines of these calls limit the wait.
     ///
     /// # Errors
     /// Fails if one-way calls have failed since the last flush of this channel or its clones, with their

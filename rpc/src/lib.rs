@@ -198,11 +198,35 @@ mod text;
 #[cfg(test)]
 mod fixture;
 
+pub use blixard_rpc_macros::Message;
 #[doc = include_str!("../docs/rpc_error.md")]
 pub use blixard_rpc_macros::RpcError;
 #[doc = include_str!("../docs/iroh_service.md")]
 pub use blixard_rpc_macros::iroh_service;
-pub use blixard_rpc_macros::{Message, message};
+// The example can only be compiled in this crate. rustdoc appends the macro's own documentation.
+/// Makes a struct or an enum usable in calls.
+///
+/// # Examples
+/// ```
+/// use blixard_rpc::{Message, codec::Codec, message};
+///
+/// #[message]
+/// struct Order {
+///     item: String,
+///     #[tag(5)]
+///     count: u32,
+/// }
+///
+/// // Clients and servers encode and decode the messages of their calls like this.
+/// let mut encoded = bytes::BytesMut::new();
+/// Order { item: "tea".into(), count: 2 }.encode(Codec::Protobuf, &mut encoded)?;
+/// assert_eq!(Order::decode(Codec::Protobuf, encoded.freeze())?.count, 2);
+/// # Ok::<_, blixard_rpc::Status>(())
+/// ```
+///
+/// # Reference
+///
+pub use blixard_rpc_macros::message;
 pub use call::{Context, Peer, Streaming};
 pub use client::{CallOptions, ResponseMetadata};
 pub use code::Code;

@@ -52,7 +52,7 @@ pub enum Priority {
     Normal = 1,
     /// Sent before normal calls.
     High = 2,
-    /// Sent before everything else: calls that keep a cluster alive. A server reserves a few places for such calls, even if other calls
+    /// Sent before everything else: calls that keep a cluster alive. A server accepts a few such calls, even if other calls
     /// have reached the maximum number of concurrent calls.
     Critical = 3,
 }

@@ -13,7 +13,7 @@ pub const MAX_METADATA_BYTES: usize = 8 * 1024;
 
 /// Sizes of messages and metadata that one side sends and receives, on all transports.
 ///
-/// A call must be within the limits of both sides. Peers of earlier releases have the defaults.
+/// A call must be within the limits of both sides. Peers that run a build from before commit `c824683` have the defaults.
 ///
 /// ```no_run
 /// # async fn run(router: blixard_rpc::Router) -> blixard_rpc::Result<()> {
@@ -52,7 +52,7 @@ impl SizeLimits {
         }
     }
 
-    /// Sets the limit for a message. A method with a lower `max_message` keeps its own limit.
+    /// Sets the limit for a message. A method with a lower `max_message` keeps its own limit. The default is 10 MiB.
     ///
     /// Values above 1 GiB, such as `usize::MAX`, select 1 GiB.
     #[must_use]
@@ -62,8 +62,8 @@ impl SizeLimits {
         self
     }
 
-    /// Sets the limit for metadata to the nearest value from 8 KiB to 128 KiB. Responses have at most
-    /// 64 KiB. The limits for the number of entries and for the text of a status grow in proportion.
+    /// Sets the limit for metadata to the nearest value from 8 KiB to 128 KiB. Responses have at most 64 KiB. The limits for the number
+    /// of entries and for the text of a status grow in proportion. The default is 8 KiB.
     #[must_use]
     #[inline]
     pub const fn max_metadata_bytes(mut self, max: usize) -> Self {

@@ -8,6 +8,17 @@ pub use crate::text::{OneLine, without_secrets};
 use crate::{code::Code, metadata::Metadata};
 
 /// The result of a call. The error type is [`Status`] by default.
+///
+/// # Examples
+/// ```
+/// use blixard_rpc::{Code, Result, Status};
+///
+/// fn divide(a: u32, b: u32) -> Result<u32> {
+///     a.checked_div(b).ok_or_else(|| Status::invalid_argument("the divisor is zero"))
+/// }
+///
+/// assert_eq!(divide(6, 0).unwrap_err().code(), Code::InvalidArgument);
+/// ```
 pub type Result<T, E = Status> = std::result::Result<T, E>;
 
 /// The reason why a call failed: a [`Code`], a message for people, typed details for programs, metadata, and optionally the source error.
@@ -16,6 +27,19 @@ pub type Result<T, E = Status> = std::result::Result<T, E>;
 ///
 /// The message may come from a peer. `Display` and `Debug` therefore escape line breaks and control characters like [`OneLine`], so that a
 /// peer cannot add lines to a log. [`message`](Self::message) returns the unchanged text.
+///
+/// # Examples
+/// ```
+/// use std::io;
+/// use blixard_rpc::{Code, Status};
+///
+/// let status = Status::not_found("there is no order 7");
+/// assert_eq!((status.code(), status.message()), (Code::NotFound, "there is no order 7"));
+///
+/// // In a handler, `?` converts I/O errors.
+/// let status = Status::from(io::Error::from(io::ErrorKind::AlreadyExists));
+/// assert_eq!(status.code(), Code::AlreadyExists);
+/// ```
 #[derive(Clone)]
 pub struct Status(Box<Inner>);
 

@@ -79,7 +79,7 @@ pub fn all_descriptors() -> Vec<&'static ServiceDescriptor> {
     all
 }
 
-/// Returns the descriptors of the services of the first release. [`all_descriptors`] returns those of later releases as well.
+/// Returns the descriptors of the six services of commit `aaa05ce`. Prefer [`all_descriptors`], which includes the later services.
 #[must_use]
 pub fn descriptors() -> [&'static ServiceDescriptor; 6] {
     [

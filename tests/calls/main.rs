@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
 mod chain;
+mod defaults;
 mod dual;
 mod everyday;
 mod floors;

@@ -37,9 +37,9 @@ pub enum Durability {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoreOptions {
-    /// Time at which log entries are written to the disk.
+    /// Time at which log entries are written to the disk. The default is [`Durability::Fsync`].
     pub durability: Durability,
-    /// Size of the cache of each of the two databases, in bytes.
+    /// Size of the cache of each of the two databases, in bytes. The default is 64 MiB.
     pub cache_bytes: usize,
     /// Name of the cluster and id of the member to which the folder belongs.
     pub member: Option<(String, u64)>,

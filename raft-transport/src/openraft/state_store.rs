@@ -57,8 +57,7 @@ impl<M: Machine> StateReader<M> {
         View::new(&self.inner.database)
     }
 
-    /// Returns a consistent copy of the current map in the format of a snapshot, for example for a backup. Reads the whole map once to
-    /// determine the size.
+    /// Returns a consistent copy of the current map in the format of a snapshot, for example for a backup.
     ///
     /// # Errors
     ///

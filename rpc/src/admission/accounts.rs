@@ -75,7 +75,7 @@ impl Accounts {
     }
 
     /// Decides about a new call. `fits` takes the place, or only looks for it if the transport counts
-    /// a call only once it has a task.
+    /// a call only once it leaves the task of its connection.
     #[inline]
     pub(crate) fn admit(
         &self,

@@ -28,6 +28,30 @@ use crate::{
 /// A handler receives the context by declaring a `cx: &Context` argument. When a handler makes further calls, it can pass the context to
 /// the client, as an argument or with `client.with(cx)`. Those calls inherit the deadline, the trace and the cancellation. Clones share the
 /// same context.
+///
+/// # Examples
+/// ```
+/// use blixard_rpc::{CallOptions, Channel, Context, Memory, Result, iroh_service};
+///
+/// #[iroh_service]
+/// trait Shop {
+///     async fn tenant(&self, cx: &Context) -> Result<String>;
+/// }
+///
+/// struct MyShop;
+///
+/// impl Shop for MyShop {
+///     async fn tenant(&self, cx: &Context) -> Result<String> {
+///         Ok(cx.metadata().get("tenant").unwrap_or("none").to_owned())
+///     }
+/// }
+///
+/// # #[tokio::main] async fn main() -> Result<()> {
+/// let channel = Channel::new(Memory::new(ShopServer::new(MyShop)));
+/// let shop = ShopClient::new(channel).with(CallOptions::new().metadata("tenant", "blue"));
+/// assert_eq!(shop.tenant(&Context::background()).await?, "blue");
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Context(Arc<Inner>);
 

@@ -5,6 +5,18 @@ use std::{fmt, net::SocketAddr};
 use super::Certificate;
 
 /// The other side of a call, as far as the transport has verified its identity.
+///
+/// # Examples
+/// ```
+/// use blixard_rpc::Peer;
+///
+/// # const ADMIN_KEY: [u8; 32] = [7; 32];
+/// // A handler passes `cx.peer()`.
+/// let is_admin = |peer: &Peer| peer.key() == Some(&ADMIN_KEY);
+///
+/// assert!(is_admin(&Peer::Key(ADMIN_KEY)));
+/// assert!(!is_admin(&Peer::Unknown));
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Peer {

@@ -246,8 +246,9 @@ impl CallOptions {
         metadata
     }
 
-    pub(super) const fn parent(&self) -> Option<&Context> {
-        self.parent.as_ref()
+    /// Returns the call whose end cancels these calls. A background context never ends, so calls need not watch it.
+    pub(super) fn parent(&self) -> Option<&Context> {
+        self.parent.as_ref().filter(|it| !it.path().is_empty())
     }
 
     pub(super) const fn captured(&self) -> Option<&ResponseMetadata> {

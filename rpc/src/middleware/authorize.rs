@@ -24,6 +24,10 @@ use crate::{
 ///     _ => Err(Status::permission_denied(format!("{} is not for {}", caller.path(), caller.peer()))),
 /// });
 /// let router = Router::new().layer(only_admin);
+///
+/// # use blixard_rpc::{Channel, Code, Memory, block_on, reflection::ReflectionClient};
+/// let mut stranger = ReflectionClient::new(Channel::new(Memory::new(router)));
+/// assert_eq!(block_on(stranger.services()).unwrap_err().code(), Code::PermissionDenied);
 /// ```
 pub struct Authorize<A>(Arc<A>);
 

@@ -22,7 +22,8 @@ use crate::{
 ///
 /// Clones share one limit: if they are added to several routers or channels, the limit applies to all of them together.
 ///
-/// On a client, the calls of `on_connect` and the health checks of a group take no place, because other calls wait for them.
+/// On a client, the calls of `on_connect` and the health checks of a group do not count towards the limit, because other calls
+/// wait for them.
 #[derive(Clone, Debug)]
 pub struct Limit(Arc<State>);
 

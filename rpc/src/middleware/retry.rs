@@ -49,8 +49,8 @@ impl Retry {
         }
     }
 
-    /// Sets the maximum number of attempts, including the first. Failed attempts to connect then
-    /// count too, so calls do not wait for their server.
+    /// Sets the maximum number of attempts, including the first. Failed attempts to connect then count too, so calls do not wait for
+    /// their server. The default is 4.
     #[must_use]
     pub const fn max_attempts(mut self, max: u32) -> Self {
         self.max_attempts = max;
@@ -58,7 +58,7 @@ impl Retry {
         self
     }
 
-    /// Sets the delays between attempts.
+    /// Sets the delays between attempts. The default is 100 ms, doubling up to 2 seconds.
     #[must_use]
     pub const fn backoff(mut self, backoff: Backoff) -> Self {
         self.backoff = backoff;

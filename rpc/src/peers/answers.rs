@@ -53,7 +53,7 @@ impl<'a, M: Send + 'a, T, E> Answers<'a, M, T, E> {
 }
 
 impl<M, T, E> Answers<'_, M, T, E> {
-    /// Sets the maximum number of calls in flight. Zero counts as one.
+    /// Sets the maximum number of calls in flight. Zero counts as one. The default is 256.
     pub fn concurrency(mut self, max: usize) -> Self {
         self.concurrency = max.max(1);
         self

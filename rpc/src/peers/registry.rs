@@ -26,6 +26,20 @@ use crate::{
 /// Everyone who can connect is listed, and receives [`call_all`](Self::call_all) if it offers
 /// services. [`Authorize`](crate::middleware::Authorize) checks only the calls of a peer. Use
 /// [`only`](Self::only) to leave strangers out. A server with roles lists only peers with a role.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+/// # use blixard_rpc::{Memory, Peer};
+/// # let router = blixard_rpc::Router::new();
+/// use blixard_rpc::peers::ConnectedPeers;
+///
+/// let (peers, device) = (ConnectedPeers::new(), Peer::Key([7; 32]));
+/// let connection = Memory::new(router).join(&peers, &device);
+/// assert_eq!(peers.sessions()[0].peer(), &device);
+/// assert_eq!(peers.revoke(&device, "the device was stolen"), 1);
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Default)]
 pub struct ConnectedPeers {
     state: Arc<RwLock<State>>,

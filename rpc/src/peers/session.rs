@@ -29,6 +29,21 @@ use crate::{
 /// Handlers get it from [`Context::session`], layers from `request.extension::<Session>()`, and
 /// other code from [`ConnectedPeers`](super::ConnectedPeers). A client that reconnects has a new session. All clients
 /// behind a proxy share the sessions of that proxy.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+/// # use blixard_rpc::{Memory, Peer};
+/// # let router = blixard_rpc::Router::new();
+/// # let peers = blixard_rpc::peers::ConnectedPeers::new();
+/// # let connection = Memory::new(router).join(&peers, Peer::Key([7; 32]));
+/// struct Login(String);
+///
+/// let session = peers.sessions().remove(0); // in a handler: `cx.session()?`
+/// session.set(Login("Ada".into()));
+/// assert_eq!(session.get::<Login>().unwrap().0, "Ada");
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Session(Arc<Inner>);
 

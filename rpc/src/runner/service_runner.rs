@@ -20,9 +20,7 @@ use crate::{
     status::{Result, Status},
 };
 
-/// Serves a [`Router`] on gRPC, on iroh, or on both.
-///
-/// This is the layer below [`serve`](crate::setup), for programs that open their own sockets.
+/// Serves a [`Router`] on gRPC, on iroh, or on both. Prefer [`serve`](crate::serve), unless the program opens its own sockets.
 ///
 /// Both transports serve the same handlers, each behind a [`Gate`] that enforces the [`Migration`]. A service can therefore be moved from
 /// one transport to the other while both are running. Calls in flight continue on their transport, and new calls are redirected.

@@ -29,6 +29,22 @@ use crate::{call::Hook, peers::Presence};
 ///
 /// A clone is cheap and shares the same services. A [`layer`](Self::layer) receives all calls of all shapes, including calls to unknown
 /// methods.
+///
+/// # Examples
+/// ```
+/// # use blixard_rpc::{Result, iroh_service};
+/// # #[iroh_service(package = "demo.v1")]
+/// # trait Greeter { async fn greet(&self, name: String) -> Result<String>; }
+/// # struct MyGreeter;
+/// # impl Greeter for MyGreeter { async fn greet(&self, name: String) -> Result<String> { Ok(format!("Hello, {name}!")) } }
+/// use std::time::Duration;
+/// use blixard_rpc::{Router, middleware::Deadline};
+///
+/// let router = Router::new()
+///     .add(GreeterServer::new(MyGreeter))
+///     .layer(Deadline::at_most(Duration::from_secs(30)));
+/// assert!(router.services().any(|service| service.name == "demo.v1.Greeter"));
+/// ```
 #[derive(Clone, Default)]
 pub struct Router {
     services: Services,
@@ -190,7 +206,8 @@ impl Router {
         self
     }
 
-    /// Sets the limits for messages and metadata with which all transports serve this router.
+    /// Sets the limits for messages and metadata with which all transports serve this router. The default is 10 MiB for a message and 8
+    /// KiB for metadata.
     #[must_use]
     pub const fn limits(mut self, sizes: SizeLimits) -> Self {
         self.sizes = sizes;
@@ -312,7 +329,7 @@ impl Router {
             .map(|entry| entry.descriptor)
     }
 
-    /// Returns the standing of a peer, as reported by the [layers](Layer::standing). Returns `None` if no layer distinguishes callers.
+    /// Returns the rank of a peer, as reported by the [layers](Layer::standing). Returns `None` if no layer distinguishes callers.
     #[must_use]
     pub fn standing(&self, peer: &Peer) -> Option<Standing> {
         lowest(self.layers.iter().map(|layer| layer.standing_erased(peer)))

@@ -39,6 +39,20 @@ use crate::{
 /// and a bidirectional call runs while its responses are read.
 ///
 /// The transport and its clones count as one connection, with one [`Session`].
+///
+/// # Examples
+/// ```
+/// # use blixard_rpc::{Result, iroh_service};
+/// # #[iroh_service(package = "demo.v1")]
+/// # trait Greeter { async fn greet(&self, name: String) -> Result<String>; }
+/// # struct MyGreeter;
+/// # impl Greeter for MyGreeter { async fn greet(&self, name: String) -> Result<String> { Ok(format!("Hello, {name}!")) } }
+/// # use blixard_rpc::Memory;
+/// # #[tokio::main] async fn main() -> Result<()> {
+/// let greeter = GreeterClient::new(Memory::new(GreeterServer::new(MyGreeter)));
+/// assert_eq!(greeter.greet("Ada".into()).await?, "Hello, Ada!");
+/// # Ok(()) }
+/// ```
 pub struct Memory<D> {
     inner: Arc<D>,
     codec: Codec,

@@ -21,9 +21,9 @@ pub struct ImageConfig {
     /// Folder with the files that may be shared.
     pub images: PathBuf,
     /// Maximum disk space for fetched images, in bytes. If it is exceeded, the least recently used images are
-    /// deleted. Default: 64 GiB.
+    /// deleted. The default is 64 GiB.
     pub max_cached_bytes: u64,
-    /// Disk space that is left free, in bytes. Default: 1 GiB.
+    /// Disk space that is left free, in bytes. The default is 1 GiB.
     pub keep_free_bytes: u64,
     pub(super) may: Option<ReaderCheck>,
     pub(super) users: Users,

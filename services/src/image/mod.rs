@@ -23,7 +23,7 @@
 //! # }
 //! ```
 //!
-//! Acknowledged changes are on disk. `docs/IMAGES.md` describes the operation.
+//! Acknowledged changes are on disk. `ImageConfig` sets the folders, the size of the cache, and the nodes that may fetch images.
 
 mod api;
 #[cfg(all(feature = "image-host", unix))]

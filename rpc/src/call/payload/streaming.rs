@@ -30,6 +30,21 @@ use crate::{
 ///
 /// # Cancel safety
 /// Dropping the future of [`next`](Self::next) loses no item. Dropping the stream cancels its call.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+/// # use blixard_rpc::Streaming;
+/// let mut numbers = Streaming::<u32>::spawn(16, |sender| async move {
+///     for number in 1..=3 {
+///         sender.send(number).await?;
+///     }
+///     Ok(())
+/// });
+/// assert_eq!(numbers.next().await.transpose()?, Some(1));
+/// assert_eq!(numbers.collect().await?, [2, 3]);
+/// # Ok(()) }
+/// ```
 pub struct Streaming<T, E = Status> {
     source: SyncWrapper<Source<T, E>>,
     ends_at_shutdown: bool,
@@ -67,11 +82,13 @@ impl<T: Send + 'static, E: Send + 'static> Streaming<T, E> {
         Self::from_iter(std::iter::empty())
     }
 
-    /// Creates a stream that another task feeds through the returned [`Sender`]. At most `capacity` items are buffered.
+    /// Creates a stream that another task feeds through the returned [`Sender`]. Prefer [`spawn`](Self::spawn) or
+    /// [`strict_channel`](Self::strict_channel).
+    ///
+    /// At most `capacity` items are buffered.
     ///
     /// Dropping the sender completes the stream, also if its task was aborted or has returned early.
-    /// Prefer [`spawn`](Self::spawn) or [`strict_channel`](Self::strict_channel), which report these
-    /// cases. A sender that is dropped by a panic ends the stream with `UNKNOWN`.
+    /// `spawn` and `strict_channel` report these cases. A sender that is dropped by a panic ends the stream with `UNKNOWN`.
     ///
     /// # Panics
     /// Panics if `capacity` is zero. If `E` is not [`Status`] and the stream is read directly instead

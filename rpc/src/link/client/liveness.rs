@@ -30,10 +30,10 @@ pub struct LivenessConfig {
     /// Interval of the pings while calls wait for the server. It also spaces the keep-alives of QUIC, from
     /// 1.1 seconds up to the 5 seconds that iroh allows, if client and server both set it. The time until a
     /// peer is suspected grows with them, up to 16 seconds. While such keep-alives are acknowledged, they
-    /// replace all pings but one in each `timeout`.
+    /// replace all pings but one in each `timeout`. The default is 1 second.
     pub interval: Duration,
     /// Time without any packet from the server after which the connection is closed. A server that
-    /// acknowledges packets has ten times as long to answer a ping.
+    /// acknowledges packets has ten times as long to answer a ping. The default is 75 seconds.
     ///
     /// Over iroh, a connection without calls may be silent for at least `transport::iroh::IDLE_TIMEOUT`.
     pub timeout: Duration,

@@ -75,7 +75,7 @@ impl MethodPolicy {
         }
     }
 
-    /// Sets the delays of [`retry`](Self::retry), which vary by a fifth. By default, they double from 100 ms to 2 s.
+    /// Sets the delays of [`retry`](Self::retry), which vary by a fifth. The default is 100 ms, doubling up to 2 seconds.
     pub const fn backoff(mut self, first: Duration, longest: Duration, multiplier: f64) -> Self {
         self.backoff = (first, longest, multiplier);
         self

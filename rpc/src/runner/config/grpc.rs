@@ -52,29 +52,30 @@ pub struct TlsSettings {
 /// Limits of a gRPC server. They correspond to the fields of `GrpcConfig`, whose defaults apply where a field is `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GrpcLimits {
-    /// Maximum number of concurrent connections.
+    /// Maximum number of concurrent connections. The default is 16,384.
     pub max_connections: Option<usize>,
-    /// Maximum number of concurrent connections from one address.
+    /// Maximum number of concurrent connections from one address. The default is 8192.
     pub max_connections_per_address: Option<usize>,
-    /// Maximum number of concurrent connections from clients with the same certificate.
+    /// Maximum number of concurrent connections from clients with the same certificate. The default is 8192.
     pub max_connections_per_identity: Option<usize>,
-    /// Maximum number of concurrent handshakes.
+    /// Maximum number of concurrent handshakes. The default is 1024.
     pub max_handshakes: Option<usize>,
-    /// Maximum number of concurrent handshakes with one address.
+    /// Maximum number of concurrent handshakes with one address. The default is 256.
     pub max_handshakes_per_address: Option<usize>,
-    /// Maximum duration of a handshake.
+    /// Maximum duration of a handshake. The default is 10 seconds.
     pub handshake_timeout: Option<Duration>,
-    /// Maximum number of calls in flight, over all connections.
+    /// Maximum number of calls in flight, over all connections. The default is 65,536.
     pub max_calls: Option<usize>,
-    /// Maximum number of calls in flight on one connection.
+    /// Maximum number of calls in flight on one connection. The default is 4096.
     pub max_calls_per_connection: Option<u32>,
-    /// Maximum size of a request message, in bytes.
+    /// Maximum size of a request message, in bytes. The default is 10 MiB.
     pub max_message_bytes: Option<usize>,
-    /// Maximum memory for requests that have not arrived completely, in bytes, over all connections.
+    /// Maximum memory for requests that have not arrived completely, in bytes, over all connections. The default is 1000 MiB.
     pub max_inbound_bytes: Option<usize>,
-    /// Interval of keep-alive pings to clients.
+    /// Interval of keep-alive pings to clients. The default is 20 seconds.
     pub keep_alive: Option<Duration>,
-    /// Maximum time that a client may take to answer a ping.
+    /// Maximum time that a client may take to answer a ping. The default is 75 seconds, or 10 seconds if [`keep_alive`](Self::keep_alive)
+    /// is set.
     pub keep_alive_timeout: Option<Duration>,
 }
 

@@ -35,9 +35,9 @@ use crate::runner::{Carry, DualConfig, MigrationStrategy, Mode, Prefer, Transpor
 pub struct RunnerConfig {
     /// Transports on which services are served.
     pub mode: Mode,
-    /// Whether clients may list the services of the server, on all transports; see `Router::reflection`.
+    /// Whether clients may list the services of the server, on all transports; see `Router::reflection`. The default is `false`.
     pub reflection: bool,
-    /// Maximum time that calls in flight may take to complete when the runner is shut down.
+    /// Maximum time that calls in flight may take to complete when the runner is shut down. The default is 10 seconds.
     pub shutdown_grace: Duration,
     /// Settings of the iroh endpoint.
     pub iroh: IrohSettings,
@@ -56,7 +56,7 @@ pub struct IrohSettings {
     pub bind: Option<SocketAddr>,
     /// File that contains the secret key as 64 hexadecimal digits. By default, a new key is generated at each start.
     pub secret_key_file: Option<PathBuf>,
-    /// Method by which peers are found.
+    /// Method by which peers are found. The default is `N0`, which contacts public relays.
     pub relays: Relays,
 }
 
@@ -71,7 +71,10 @@ pub enum Relays {
 }
 
 impl RunnerConfig {
-    /// Reads a file, and the environment variables with this prefix, such as `DEMO`. Without a file, only the variables are read.
+    /// Reads a file, and the environment variables with this prefix, such as `DEMO`. Prefer
+    /// [`ServerConfig::load`](super::ServerConfig::load), which also reads size limits and the settings of relays.
+    ///
+    /// Without a file, only the variables are read.
     ///
     /// # Errors
     /// Returns all mistakes, each with the key, the value and the allowed values.
@@ -79,8 +82,11 @@ impl RunnerConfig {
         Self::load_beside(file, prefix, &[])
     }
 
-    /// Reads a file that the program also uses for settings of its own. `own` lists the top-level keys and sections of the program, which
-    /// are ignored here. Environment variables apply only to the other keys.
+    /// Reads a file that the program also uses for settings of its own. Prefer [`ServerConfig::load`](super::ServerConfig::load), which
+    /// also reads size limits and the settings of relays.
+    ///
+    /// `own` lists the top-level keys and sections of the program, which are ignored here. Environment variables apply only to the other
+    /// keys.
     ///
     /// # Errors
     /// Returns the same errors as [`load`](Self::load).

@@ -63,6 +63,20 @@ use crate::{
 /// # Errors
 /// The future returns `INVALID_ARGUMENT` if the target is malformed or needs another feature, and `UNAVAILABLE` with the reason if the
 /// server cannot be reached.
+///
+/// # Examples
+/// ```
+/// # #[cfg(not(feature = "iroh"))] fn main() {}
+/// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+/// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+/// # let router = blixard_rpc::Router::new();
+/// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+/// let channel = connect(server.ticket()).await?;
+/// let mut client = ReflectionClient::new(channel.clone()); // or a generated client
+/// assert!(client.services().await.is_ok());
+/// channel.close().await?;
+/// # Ok(()) }
+/// ```
 pub fn connect(target: impl fmt::Display) -> Connecting {
     Connecting::new(&target, |channel| channel)
 }
@@ -71,6 +85,22 @@ pub fn connect(target: impl fmt::Display) -> Connecting {
 ///
 /// The module that declares a service imports this trait on its own. Other modules need `use blixard_rpc::ConnectClient`. If a service has a
 /// method named `connect`, write `GreeterClient::new(connect(ticket).await?)`.
+///
+/// # Examples
+/// ```
+/// # #[cfg(not(feature = "iroh"))] fn main() {}
+/// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+/// # use blixard_rpc::serve;
+/// # let router = blixard_rpc::Router::new();
+/// use blixard_rpc::{ConnectClient, inspect::{Inspect, InspectClient, Query}};
+///
+/// # fn everyone(_: &blixard_rpc::middleware::Caller<'_>) -> blixard_rpc::Result<()> { Ok(()) }
+/// # let server = serve(router).inspect(everyone).bind("127.0.0.1:0").spawn().await?;
+/// // `InspectClient` is the generated client of the trait `Inspect`.
+/// let client = InspectClient::connect(server.ticket()).await?;
+/// assert_eq!(client.connections(Query::default()).await?.total, 1);
+/// # Ok(()) }
+/// ```
 // A trait, so that programs can keep a function `connect` of their own.
 pub trait ConnectClient: Sized {
     /// Connects to a server like [`connect`], and returns a client.
@@ -83,6 +113,9 @@ pub trait ConnectClient: Sized {
 }
 
 /// Settings of [`connect`]. Await this value to connect. Settings of the transport that the target does not use are ignored.
+///
+/// In the examples, `server` is the handle of a running server. The examples call the server with a
+/// [`ReflectionClient`](crate::reflection::ReflectionClient), where a program would use its generated client.
 #[derive(Debug)]
 #[must_use = "nothing happens until this value is awaited"]
 pub struct Connecting<T = Channel> {
@@ -131,6 +164,19 @@ impl<T> Connecting<T> {
     }
 
     /// Leaves the connection to the first call, so that a client can start before its server.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let channel = connect(server.ticket()).lazy().await?;
+    /// assert!(server.peers().is_empty());
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok()); // connects now
+    /// # Ok(()) }
+    /// ```
     pub fn lazy(mut self) -> Self {
         self.settings.is_lazy = true;
         self
@@ -146,6 +192,19 @@ impl<T> Connecting<T> {
     ///
     /// # Panics
     /// Panics if it is called in an async task.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let runtime = tokio::runtime::Runtime::new()?;
+    /// # let server = runtime.block_on(serve(router).bind("127.0.0.1:0").spawn())?;
+    /// let mut client = ReflectionClient::new(connect(server.ticket()).blocking()?);
+    /// assert!(blixard_rpc::block_on(client.services()).is_ok());
+    /// # Ok(()) }
+    /// ```
     pub fn blocking(self) -> Result<T>
     where
         T: 'static,
@@ -157,6 +216,18 @@ impl<T> Connecting<T> {
     ///
     /// The channel is a [`DualChannel`] that prefers the first target. It uses the second while the first is away, and follows services
     /// that the server moves. Connecting succeeds if one of the two answers.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(all(feature = "iroh", feature = "grpc")))] fn main() {}
+    /// # #[cfg(all(feature = "iroh", feature = "grpc"))] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// let server = serve(router).grpc("127.0.0.1:0").bind("127.0.0.1:0").spawn().await?;
+    /// let channel = connect(server.ticket()).or(server.grpc_url().unwrap()).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     pub fn or(mut self, other: impl fmt::Display) -> Self {
         self.settings.other = Some(Fallback {
             target: trimmed(&other),
@@ -168,7 +239,23 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Sets the limits for messages and metadata. Offered services have the limits of their router.
+    /// Sets the limits for messages and metadata. Offered services have the limits of their router. The default is 10 MiB for a message
+    /// and 8 KiB for metadata.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{SizeLimits, connect, serve};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::Dispatch;
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let limits = SizeLimits::new().max_message_bytes(1 << 20);
+    /// let channel = connect(server.ticket()).limits(limits).await?;
+    /// assert_eq!(channel.size_limits(), limits);
+    /// # Ok(()) }
+    /// ```
     pub fn limits(mut self, sizes: SizeLimits) -> Self {
         self.settings.sizes = sizes;
         self
@@ -191,6 +278,24 @@ impl<T> Connecting<T> {
     ///
     /// With [`or`](Self::or), the server must keep the service of the login on both transports. The
     /// [guide](crate::guide::fleets) has an example.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{Channel, Code, Status, connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let connecting = connect(server.ticket()).on_connect(async |channel: Channel| {
+    ///     let services = ReflectionClient::new(channel).services().await?;
+    ///     if !services.contains(&"demo.v1.Billing".to_owned()) {
+    ///         return Err(Status::failed_precondition("this server has no billing service"));
+    ///     }
+    ///     Ok(())
+    /// });
+    /// assert_eq!(connecting.await.unwrap_err().code(), Code::FailedPrecondition);
+    /// # Ok(()) }
+    /// ```
     pub fn on_connect<F>(
         mut self,
         hook: impl FnOnce(Channel) -> F + Clone + Send + Sync + 'static,
@@ -202,8 +307,22 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Sets the limits, the retries and the back-off of the channel. `max_connections` applies to each address, so that a group
+    /// Sets the limits, the timeouts and the back-off of the channel. `max_connections` applies to each address, so that a group
     /// reaches all its members.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use std::time::Duration;
+    /// # use blixard_rpc::{PoolConfig, connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let stay_open = PoolConfig { idle_timeout: Duration::MAX, ..PoolConfig::default() };
+    /// let channel = connect(server.ticket()).pool(stay_open).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     pub fn pool(mut self, config: PoolConfig) -> Self {
         self.settings.pool = Some(config);
         self
@@ -211,6 +330,22 @@ impl<T> Connecting<T> {
 
     /// Adds middleware, such as a [`CallPolicy`](crate::middleware::CallPolicy). Calls pass the last layer first.
     /// That includes the calls of [`on_connect`](Self::on_connect), and the health checks of a group.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use std::time::Duration;
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::middleware::Deadline;
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let deadline = Deadline::default_of(Duration::from_secs(30));
+    /// let channel = connect(server.ticket()).layer(deadline).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     pub fn layer(mut self, layer: impl Layer) -> Self {
         self.settings
             .layers
@@ -219,6 +354,20 @@ impl<T> Connecting<T> {
     }
 
     /// Enables compression. See [`Channel::compress`].
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::call::Encoding;
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let channel = connect(server.ticket()).compress(Encoding::Zstd).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "compression")]
     pub fn compress(mut self, encoding: crate::call::Encoding) -> Self {
         self.settings
@@ -232,12 +381,46 @@ impl<T> Connecting<T> {
     ///
     /// The channel connects at once, also if it is [`lazy`](Self::lazy). It reconnects on its own
     /// until it is closed or dropped. Calls of the server then have five seconds to complete.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{Router, connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::peers::PeerEvent;
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let services = Router::new().partial_reflection();
+    /// let channel = connect(server.ticket()).offer(services).await?; // keep the channel
+    ///
+    /// // The server calls its client.
+    /// let Some(PeerEvent::Connected(session)) = server.peers().events().next().await else { panic!() };
+    /// assert!(ReflectionClient::new(session.channel()).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn offer(self, services: impl Into<Router>) -> Self {
         self.offer_with(IrohServer::new(services.into()))
     }
 
     /// [Offers](Self::offer) the services of `server`, with its limits on calls and memory.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{Router, connect, serve};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::{peers::PeerEvent, transport::iroh::IrohServer};
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// # let services = Router::new().partial_reflection();
+    /// let limited = IrohServer::new(services).max_calls(100);
+    /// let channel = connect(server.ticket()).offer_with(limited).await?;
+    ///
+    /// let Some(PeerEvent::Connected(session)) = server.peers().events().next().await else { panic!() };
+    /// assert!(session.is_callable());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn offer_with(mut self, server: IrohServer) -> Self {
         self.settings.offers.push(Offer::new(server));
@@ -246,6 +429,20 @@ impl<T> Connecting<T> {
 
     /// Finds the addresses of keys with `lookup`, instead of the public service. If the lookup
     /// returns relays, also set a [`reach`](Self::reach) with relays.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::transport::iroh::address_lookup::MemoryLookup;
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let lookup = MemoryLookup::from_endpoint_info([server.endpoint().addr()]);
+    /// let channel = connect(server.id()).address_lookup(lookup).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn address_lookup(mut self, lookup: impl AddressLookupBuilder) -> Self {
         self.settings.lookups.push(|_| Ok(lookup));
@@ -254,6 +451,16 @@ impl<T> Connecting<T> {
 
     /// Finds the addresses of keys among the servers that [announce](crate::setup::Serve::announce)
     /// themselves on the local network, instead of at the public service.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve};
+    /// # let router = blixard_rpc::Router::new();
+    /// let server = serve(router).announce().spawn().await?;
+    /// let channel = connect(server.id()).local_network().await?; // on any host of the network
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "mdns")]
     pub fn local_network(mut self) -> Self {
         self.settings
@@ -263,6 +470,20 @@ impl<T> Connecting<T> {
     }
 
     /// Calls from an existing endpoint, which determines the key and the relays. The channel does not close the endpoint.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use blixard_rpc::{Reach, connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let builder = Reach::Direct.endpoint().clear_ip_transports();
+    /// let endpoint = builder.bind_addr("127.0.0.1:0")?.bind().await?;
+    /// let channel = connect(server.ticket()).endpoint(endpoint.clone()).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// endpoint.close().await;
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn endpoint(mut self, endpoint: Endpoint) -> Self {
         self.settings.endpoint = Some(endpoint);
@@ -271,12 +492,41 @@ impl<T> Connecting<T> {
 
     /// Sets the time for which calls survive a silent server, on both transports. The default is 75 seconds.
     /// A longer time must also be [set on the server](super::super::Serve::max_silence).
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use std::time::Duration;
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let channel = connect(server.ticket()).max_silence(Duration::from_secs(20)).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     pub fn max_silence(mut self, limit: std::time::Duration) -> Self {
         self.settings.max_silence = Some(limit);
         self
     }
 
-    /// Sets the interval of the pings on iroh, together with [`max_silence`](Self::max_silence).
+    /// Sets the interval of the pings on iroh, together with [`max_silence`](Self::max_silence). The default is an interval of 1 second
+    /// and a timeout of 75 seconds.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use std::time::Duration;
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::transport::iroh::LivenessConfig;
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let fewer_pings = LivenessConfig { interval: Duration::from_secs(5), ..LivenessConfig::default() };
+    /// let channel = connect(server.ticket()).liveness(fewer_pings).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn liveness(mut self, liveness: LivenessConfig) -> Self {
         self.settings.liveness = Some(liveness);
@@ -284,6 +534,20 @@ impl<T> Connecting<T> {
     }
 
     /// Sets the keep-alive, the compression and the connect timeout of gRPC.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::transport::grpc::{GrpcConnector, KeepAlive};
+    ///
+    /// # let server = serve(router).grpc("127.0.0.1:0").without_iroh().spawn().await?;
+    /// let connector = GrpcConnector::new().keep_alive(KeepAlive::default());
+    /// let channel = connect(server.grpc_url().unwrap()).grpc(connector).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "grpc")]
     pub fn grpc(mut self, connector: GrpcConnector) -> Self {
         self.settings.grpc = Some(connector);
@@ -291,6 +555,19 @@ impl<T> Connecting<T> {
     }
 
     /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](crate::setup::load_or_create_key).
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// # let path = std::env::temp_dir().join(format!("client-{}.key", std::process::id()));
+    /// let channel = connect(server.ticket()).key_file(&path).await?;
+    /// assert!(path.exists()); // the next run has the same key
+    /// # std::fs::remove_file(path)?;
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
         self.settings.identity = Identity::File(path.into());
@@ -298,6 +575,22 @@ impl<T> Connecting<T> {
     }
 
     /// Sets the secret key. By default, a new key is generated.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::{middleware::{Allow, Authorize}, transport::iroh::SecretKey};
+    ///
+    /// let key = SecretKey::generate();
+    /// let router = router.layer(Authorize::new(Allow::peers([key.public()])));
+    /// let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    ///
+    /// let channel = connect(server.ticket()).key(key).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn key(mut self, key: SecretKey) -> Self {
         self.settings.identity = Identity::Key(Box::new(key));
@@ -305,6 +598,17 @@ impl<T> Connecting<T> {
     }
 
     /// Sets how the server is found. By default, the client uses relays and the lookup only if the target needs them.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{Reach, connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let channel = connect(server.ticket()).reach(Reach::Direct).await?; // uses only IP addresses
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn reach(mut self, reach: Reach) -> Self {
         self.settings.reach = Some(reach);
@@ -312,6 +616,20 @@ impl<T> Connecting<T> {
     }
 
     /// Sets the certificates and the token for relays, and the congestion control.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{NetworkConfig, connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::transport::iroh::Congestion;
+    ///
+    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let network = NetworkConfig::new().congestion(Congestion::Bbr);
+    /// let channel = connect(server.ticket()).network(network).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "iroh")]
     pub fn network(mut self, network: NetworkConfig) -> Self {
         self.settings.network = Some(network);
@@ -319,6 +637,25 @@ impl<T> Connecting<T> {
     }
 
     /// Sets the trusted root certificates and the client certificate for an `https` target.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// use blixard_rpc::transport::grpc::ClientTls;
+    ///
+    /// # use blixard_rpc::transport::grpc::{GrpcServer, ServerTls};
+    /// # let signed = rcgen::generate_simple_self_signed(["api.example.org".to_owned()])?;
+    /// # let authority_pem = signed.cert.pem().into_bytes();
+    /// # let tls = ServerTls::new(&authority_pem, signed.signing_key.serialize_pem().as_bytes())?;
+    /// # let server = serve(router).grpc_with("127.0.0.1:0", move |it| GrpcServer::new(it).tls(tls));
+    /// # let server = server.without_iroh().spawn().await?;
+    /// let tls = ClientTls::new(&authority_pem)?.server_name("api.example.org")?;
+    /// let channel = connect(server.grpc_url().unwrap()).tls(tls).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "grpc-tls")]
     pub fn tls(mut self, tls: ClientTls) -> Self {
         self.settings.tls = Some(tls);
@@ -344,6 +681,16 @@ impl<T> Connecting<T> {
     ///
     /// The child shares the standard error of this process, unless `command` sets another. Do not use `Stdio::piped` for it, because
     /// nothing reads that pipe.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::connect;
+    /// let mut command = std::process::Command::new("ssh");
+    /// command.args(["-T", "build-host", "./agent"]);
+    /// let channel = connect("the build agent").child(command).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn child(mut self, command: std::process::Command) -> Self {
         self.settings.stream = Some(LocalTarget::child(
             self.settings.targets.join(", "),
@@ -353,6 +700,18 @@ impl<T> Connecting<T> {
     }
 
     /// Calls over an open byte stream, such as vsock or a serial line. After its end, all calls fail with `UNAVAILABLE`.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// let (host_end, guest_end) = tokio::io::duplex(4096);
+    /// let server = serve(router).stream(guest_end).spawn().await?;
+    /// let channel = connect("the guest").stream(host_end).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     pub fn stream(self, io: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
         let io = std::sync::Mutex::new(Some(io));
         let ended = || {
@@ -364,6 +723,19 @@ impl<T> Connecting<T> {
     }
 
     /// Like [`stream`](Self::stream), but calls `open` for each connection, so that the channel can reconnect.
+    ///
+    /// # Examples
+    /// ```
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let server = serve(router).grpc("127.0.0.1:0").without_iroh().spawn().await?;
+    /// # let address = server.grpc_addr().unwrap();
+    /// let open = move || tokio::net::TcpStream::connect(address);
+    /// let channel = connect("the guest").stream_with(open).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
     pub fn stream_with<F, I>(mut self, open: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = std::io::Result<I>> + Send + 'static,

@@ -20,7 +20,26 @@ use crate::{
 
 /// Several servers with the same services, over iroh, gRPC or both. Clones share the group.
 ///
-/// The [guide](crate::guide::groups) has examples.
+/// The [guide](crate::guide::groups) explains groups.
+///
+/// # Examples
+/// ```
+/// # #[cfg(not(feature = "iroh"))] fn main() {}
+/// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+/// # use blixard_rpc::{Group, serve, reflection::ReflectionClient};
+/// # let router = blixard_rpc::Router::new();
+/// # let first = serve(router.clone()).bind("127.0.0.1:0").spawn().await?;
+/// # let second = serve(router).bind("127.0.0.1:0").spawn().await?;
+/// let group = Group::connect([first.ticket(), second.ticket()]).await?;
+///
+/// // Calls one member.
+/// assert!(ReflectionClient::new(group.channel()).services().await.is_ok());
+///
+/// // Calls all members.
+/// let mut answers = group.call_all(async |to| ReflectionClient::new(to).services().await);
+/// assert_eq!(answers.quorum(2).await?.len(), 2);
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Group {
     members: Arc<Members>,

@@ -74,51 +74,48 @@ pub(super) const MAX_FRAME_BYTES: u32 = 65 * 1024;
 /// the default limits per address are a half or a quarter of the limits of the server. They prevent one address from using all the
 /// capacity. Choose lower limits if clients connect directly.
 ///
-/// If a layer of the router reports the [standing](crate::Layer::standing) of the callers, as `blixard_services::auth::Access` does,
+/// If a layer of the router [ranks](crate::Layer::standing) the callers, as `blixard_services::auth::Access` does,
 /// clients share the limits of the server: each of them may use at most as much as remains free. Operators and nodes have reserves beyond
 /// the limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrpcConfig {
-    /// Maximum number of connections that are served at once. An idle connection without TLS takes about 30 KiB.
+    /// Maximum number of connections that are served at once. An idle connection without TLS takes about 30 KiB. The default is 16,384.
     pub max_connections: usize,
     /// Maximum number of connections from one address that are served at once. It applies to clients without a certificate. All addresses
-    /// of an IPv6 network (/64) count as one address.
+    /// of an IPv6 network (/64) count as one address. The default is 8192.
     pub max_connections_per_address: usize,
-    /// Maximum number of connections that are served at once for clients with the same certificate, regardless of their addresses.
+    /// Maximum number of connections that are served at once for clients with the same certificate, regardless of their addresses. The
+    /// default is 8192.
     pub max_connections_per_identity: usize,
-    /// Maximum number of concurrent handshakes. A handshake begins when the first bytes of the client arrive.
+    /// Maximum number of concurrent handshakes. A handshake begins when the first bytes of the client arrive. The default is 1024.
     pub max_handshakes: usize,
     /// Maximum number of concurrent handshakes with one address. Addresses take turns, so an address with many connections does not delay
-    /// the others.
+    /// the others. The default is 256.
     pub max_handshakes_per_address: usize,
     /// Time limit for each step of opening a connection: the first bytes of the client, the TLS handshake and the HTTP/2 handshake. The
-    /// server closes connections that exceed the limit.
+    /// server closes connections that exceed the limit. The default is 10 seconds.
     pub handshake_timeout: Duration,
-    /// Maximum number of calls in flight over all connections. The server rejects further calls with `RESOURCE_EXHAUSTED`.
+    /// Maximum number of calls in flight over all connections. The server rejects further calls with `RESOURCE_EXHAUSTED`. The default is
+    /// 65,536.
     pub max_calls: usize,
-    /// Maximum number of calls in flight on one connection. The server announces the limit, and clients delay further calls. HTTP/2 refuses
-    /// the calls of clients that ignore the limit.
+    /// Maximum number of calls in flight on one connection. The server announces the limit, and clients delay further calls. HTTP/2
+    /// refuses the calls of clients that ignore the limit. The default is 4096.
     pub max_calls_per_connection: u32,
-    /// Maximum size of a request. The limit of a method applies if it is lower.
+    /// Maximum size of a request. The limit of a method applies if it is lower. The default is 10 MiB.
     ///
     /// With the default, the [limits of the router](crate::Router::limits) apply. A higher value raises
     /// them on this server, also for responses.
     pub max_message_bytes: usize,
     /// Maximum number of buffered bytes of incomplete requests, over all connections. The server rejects calls that would exceed it with
-    /// `RESOURCE_EXHAUSTED`.
+    /// `RESOURCE_EXHAUSTED`. The default is 1000 MiB.
     pub max_inbound_bytes: usize,
-    /// Keep-alive pings, which detect clients that are gone without closing their connection. `None` disables them.
+    /// Keep-alive pings, which detect clients that are gone without closing their connection. `None` disables them. The default is an
+    /// interval of 20 seconds and a timeout of 75 seconds. With this value, the timeout follows
+    /// [`Router::max_silence`](crate::Router::max_silence).
     pub keep_alive: Option<KeepAlive>,
 }
 
 impl Default for GrpcConfig {
-    /// Returns these limits:
-    ///
-    /// - 16,384 connections, of which 8192 per address and 8192 per certificate
-    /// - 1024 handshakes, of which 256 per address, with a time limit of 10 seconds
-    /// - 65,536 calls, of which 4096 per connection
-    /// - requests of 10 MiB, and 1000 MiB for all incomplete requests together
-    /// - a keep-alive ping after 20 seconds of silence, whose timeout is [`Router::max_silence`](crate::Router::max_silence)
     fn default() -> Self {
         Self {
             max_connections: 16_384,
@@ -139,9 +136,9 @@ impl Default for GrpcConfig {
 /// Keep-alive pings, which detect a peer that is gone without closing the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepAlive {
-    /// Time without a sign of life from the peer after which a ping is sent.
+    /// Time without a sign of life from the peer after which a ping is sent. The default is 20 seconds.
     pub interval: Duration,
-    /// Time limit for the response to a ping.
+    /// Time limit for the response to a ping. The default is 10 seconds.
     pub timeout: Duration,
 }
 
@@ -164,7 +161,6 @@ impl KeepAlive {
 }
 
 impl Default for KeepAlive {
-    /// Returns an interval of 20 seconds and a timeout of 10 seconds.
     fn default() -> Self {
         Self {
             interval: Duration::from_secs(20),

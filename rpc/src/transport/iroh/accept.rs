@@ -48,24 +48,24 @@ use crate::{
 /// Limits of a server on iroh. See [`Limits`] for the limits of each connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcceptConfig {
-    /// Maximum number of open connections. A further connection waits for up to [`PLACE_TIMEOUT`] until another connection ends. It is then
-    /// closed with a reason that names the limit.
+    /// Maximum number of open connections. A further connection waits for up to [2 seconds](PLACE_TIMEOUT) until another connection ends.
+    /// It is then closed with a reason that names the limit. The default is 4096.
     pub max_connections: usize,
-    /// Maximum number of open connections of one peer. Further connections wait as described for `max_connections`.
-    /// Meanwhile, the server closes those connections of the peer that no longer answer.
+    /// Maximum number of open connections of one peer. Further connections wait as described for `max_connections`. Meanwhile, the server
+    /// closes those connections of the peer that no longer answer. The default is 16.
     pub max_connections_per_peer: usize,
-    /// Maximum number of calls in flight of one peer, over all its connections. Further calls are answered with `RESOURCE_EXHAUSTED`.
+    /// Maximum number of calls in flight of one peer, over all its connections. Further calls are answered with `RESOURCE_EXHAUSTED`. The
+    /// default is 16,384.
     pub max_calls_per_peer: usize,
-    /// Maximum number of concurrent handshakes. Further handshakes wait.
+    /// Maximum number of concurrent handshakes. Further handshakes wait. The default is 1024.
     pub max_handshakes: usize,
-    /// Maximum duration of a handshake.
+    /// Maximum duration of a handshake. The default is 10 seconds.
     pub handshake_timeout: Duration,
-    /// Limits of each connection.
+    /// Limits of each connection. The default is 1024 calls, and 10 seconds for the first frame of a stream.
     pub connection: Limits,
 }
 
 impl Default for AcceptConfig {
-    /// 4096 connections, 16 connections and 16,384 calls per peer, and 1024 handshakes of at most 10 seconds.
     fn default() -> Self {
         Self {
             max_connections: 4096,
@@ -78,7 +78,8 @@ impl Default for AcceptConfig {
     }
 }
 
-/// Serves a [`Router`] on an iroh endpoint.
+/// Serves a [`Router`] on an iroh endpoint. Prefer [`serve`](crate::serve) to start the server, with
+/// [`iroh_with`](crate::setup::Serve::iroh_with) for these settings.
 ///
 /// [`IrohServer::spawn`] serves on an endpoint of its own. To share an endpoint with other protocols, register the server as a handler of
 /// iroh's router: `iroh::protocol::Router::builder(endpoint).accept(ALPN, server).spawn()`. The server sets the streams and windows of its
@@ -138,10 +139,11 @@ impl IrohServer {
         }))
     }
 
-    /// Sets the maximum time for which a client may be silent. After this time its connection is closed, and its calls are cancelled.
+    /// Sets the maximum time for which a client may be silent. After this time its connection is closed, and its calls are cancelled. The
+    /// default is 75 seconds, unless [`Router::max_silence`] sets another time.
     ///
-    /// By default, a client that was killed is detected within five seconds where this is possible. All other silent clients are given up
-    /// after [`ROAMING_TIMEOUT`](super::ROAMING_TIMEOUT), because they may be paused, or their network may return.
+    /// A client that was killed is detected within five seconds where this is possible. All other silent clients are given up
+    /// only after this time, because they may be paused, or their network may return.
     ///
     /// A shorter time releases the resources of calls sooner, but cancels the calls of devices that need longer to change their network. A
     /// longer time must also be set on the clients. An endpoint without a `NetworkConfig` must allow it in its `max_idle_timeout`.
@@ -170,7 +172,7 @@ impl IrohServer {
     }
 
     /// Sets the maximum number of calls in flight over all connections. Further calls are answered with `RESOURCE_EXHAUSTED`. The default
-    /// is [`MAX_CALLS`].
+    /// is 262,144 ([`MAX_CALLS`]).
     ///
     /// # Panics
     /// Panics if the server was cloned.
@@ -181,7 +183,7 @@ impl IrohServer {
     }
 
     /// Sets the maximum number of bytes of large messages that have not arrived completely, over all connections. Calls that exceed it end
-    /// with `RESOURCE_EXHAUSTED`. The default is [`MAX_INBOUND_BYTES`].
+    /// with `RESOURCE_EXHAUSTED`. The default is 1000 MiB ([`MAX_INBOUND_BYTES`]).
     ///
     /// # Panics
     /// Panics if the server was cloned.
@@ -193,8 +195,7 @@ impl IrohServer {
 
     /// Sets the maximum number of bytes of responses that their clients do not read, over all connections. A response counts if its client
     /// has read nothing for one second. Requests that handlers do not read count from 48 MiB on each connection.
-    /// Calls that exceed the limit are cancelled. The default is
-    /// [`MAX_UNREAD_BYTES`].
+    /// Calls that exceed the limit are cancelled. The default is 1000 MiB ([`MAX_UNREAD_BYTES`]).
     ///
     /// # Panics
     /// Panics if the server was cloned.
@@ -226,8 +227,9 @@ impl IrohServer {
         self
     }
 
-    /// Serves on `endpoint` until [`ServerHandle::shutdown`] is called. The endpoint must have no other protocols than those added by
-    /// [`beside`](Self::beside).
+    /// Serves on `endpoint` until [`ServerHandle::shutdown`] is called. Prefer [`Serve::endpoint`](crate::setup::Serve::endpoint).
+    ///
+    /// The endpoint must have no other protocols than those added by [`beside`](Self::beside).
     ///
     /// # Panics
     /// Panics if called outside of a tokio runtime.

@@ -57,7 +57,7 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 /// Number of bytes on a connection that may be sent without being acknowledged.
 ///
 /// All streams share this window. It has room for the large messages that are written at the same time, and the same amount again for
-/// streams and lanes. If many streams fill the window nevertheless, acknowledged bytes first make room for the frames of lanes.
+/// streams and small calls. If many streams fill the window nevertheless, acknowledged bytes first make room for small calls.
 pub const SEND_WINDOW_BYTES: u64 = 2 * CONNECTION_WINDOW_BYTES as u64;
 
 /// Number of packets after which release 0.1.0 asked peers for an acknowledgement. No longer used.
@@ -95,7 +95,8 @@ pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBu
         .max_idle_timeout(idle_timeout.try_into().ok())
 }
 
-/// Binds an endpoint for calls, with [`transport_config`] and the ALPN of this protocol.
+/// Binds an endpoint for calls, with [`transport_config`] and the ALPN of this protocol. Prefer [`serve`](crate::serve) and
+/// [`connect`](crate::connect), which bind their own endpoints.
 ///
 /// `preset` determines how peers are found: `iroh::endpoint::presets::N0` across the internet, and `Minimal` only by known addresses.
 ///

@@ -51,7 +51,7 @@ const KEEP_ALIVE_LEAD: Duration = Duration::from_millis(100);
 /// Connection to a peer over iroh.
 pub type IrohConnection = Connection<IrohLink>;
 
-/// Dials peers from an iroh endpoint.
+/// Dials peers from an iroh endpoint. Prefer [`connect`](crate::connect), unless you need a single connection or your own pool.
 #[derive(Clone, Debug)]
 pub struct IrohConnector {
     endpoint: EndpointHandle,
@@ -79,14 +79,16 @@ impl IrohConnector {
         }
     }
 
-    /// Sets the maximum time for dialling a peer. The default is [`CONNECT_TIMEOUT`].
+    /// Sets the maximum time for dialling a peer. The default is 5 seconds, but a pool dials a silent peer for up to 20 seconds unless
+    /// this limit is set. [`CONNECT_TIMEOUT`] has the details.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Sets how quickly a peer that does not answer is regarded as dead.
+    /// Sets how quickly a peer that does not answer is regarded as dead. The default is an interval of 1 second and a timeout of 75
+    /// seconds.
     #[must_use]
     pub fn liveness(mut self, liveness: LivenessConfig) -> Self {
         self.liveness = liveness;

@@ -151,7 +151,7 @@ impl NetworkConfig {
         Ok(self)
     }
 
-    /// Sets the congestion control for the data that this peer sends.
+    /// Sets the congestion control for the data that this peer sends. The default is `Auto`.
     #[must_use]
     pub const fn congestion(mut self, congestion: Congestion) -> Self {
         self.congestion = congestion;
@@ -159,8 +159,8 @@ impl NetworkConfig {
         self
     }
 
-    /// Sets when silent servers count as lost. Its timeout and its interval also apply to the clients of a server.
-    /// With `serve` and `connect`, the timeout applies to gRPC too.
+    /// Sets when silent servers count as lost. Its timeout and its interval also apply to the clients of a server. With `serve` and
+    /// `connect`, the timeout applies to gRPC too. The default is an interval of 1 second and a timeout of 75 seconds.
     #[must_use]
     pub const fn liveness(mut self, liveness: LivenessConfig) -> Self {
         self.liveness = Some(liveness);

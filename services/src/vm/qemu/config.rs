@@ -12,15 +12,15 @@ use super::disk::FindBase;
 /// Paths and settings of QEMU.
 #[derive(Clone, Debug)]
 pub struct QemuConfig {
-    /// Path or name of the QEMU program.
+    /// Path or name of the QEMU program. The default is `qemu-system-x86_64`.
     pub binary: PathBuf,
-    /// Path or name of `qemu-img`, which creates snapshots of machines that do not run.
+    /// Path or name of `qemu-img`, which creates snapshots of machines that do not run. The default is `qemu-img`.
     pub image_tool: PathBuf,
     /// Folder for the sockets, logs and locks of machines.
     pub run: PathBuf,
     /// Folder that contains all files that specifications of machines can name.
     pub images: PathBuf,
-    /// Accelerator that runs the guests.
+    /// Accelerator that runs the guests. The default is [`Accelerator::Auto`].
     pub accelerator: Accelerator,
     pub(super) bases: Option<FindBase>,
     pub(super) bridges: Vec<String>,

@@ -40,7 +40,8 @@ use crate::{
     },
 };
 
-/// Serves a [`Router`] over gRPC.
+/// Serves a [`Router`] over gRPC. Prefer [`serve`](crate::serve) to start the server, with
+/// [`grpc_with`](crate::setup::Serve::grpc_with) for these settings.
 ///
 /// ```no_run
 /// # async fn run() -> std::io::Result<()> {
@@ -165,8 +166,7 @@ impl GrpcServer {
         self
     }
 
-    /// Enables gRPC reflection, so that clients can list the services. If a [`ServiceRunner`](crate::runner::ServiceRunner) serves the
-    /// router, call [`Router::reflection`] on the router instead, so that all transports offer reflection.
+    /// Enables gRPC reflection, so that clients can list the services. Prefer [`Router::reflection`], which applies to all transports.
     ///
     /// # Errors
     /// Returns an error if two types of a package have the same name, or if the descriptor set of a service does not match the service.
@@ -196,8 +196,10 @@ impl GrpcServer {
         self
     }
 
-    /// Serves a tonic service beside the router. The layers of the router do not apply to its calls. Their deadlines are enforced, and a
-    /// panic ends only the call that caused it. A reflection service takes the place of the router's reflection.
+    /// Serves a tonic service beside the router. Prefer [`Router::add_tonic`], which serves it on all transports.
+    ///
+    /// The layers of the router do not apply to its calls. Their deadlines are enforced, and a panic ends only the call that caused it. A
+    /// reflection service takes the place of the router's reflection.
     ///
     /// # Panics
     /// Panics if the server already has a service with the same name.
@@ -261,7 +263,10 @@ impl GrpcServer {
         self
     }
 
-    /// Binds a TCP address and serves connections until [`GrpcHandle::shutdown`]. Port 0 selects a free port.
+    /// Binds a TCP address and serves connections until [`GrpcHandle::shutdown`]. Prefer
+    /// [`Serve::grpc_with`](crate::setup::Serve::grpc_with).
+    ///
+    /// Port 0 selects a free port.
     ///
     /// # Errors
     /// Returns an error if the address cannot be bound.

@@ -1,0 +1,514 @@
+//! Compares the defaults in the API documentation with the code.
+//!
+//! The doc comment of a setting says "The default is", followed by the value. If a builder hides a value, its row has the constant from
+//! which the builder takes that value.
+
+use std::{
+    fmt::{Debug, Display},
+    fs,
+    time::Duration,
+};
+
+use blixard_harness::tools::root;
+use blixard_raft_transport::{QueueLimits, TransportConfig};
+use blixard_rpc::{
+    PoolConfig, SizeLimits,
+    backoff::Backoff,
+    runner::{DualConfig, GrpcLimits, RunnerConfig},
+    transport::{grpc, iroh},
+};
+
+#[test]
+fn serve_and_connect_document_their_defaults() {
+    check(
+        "rpc/src/setup/serve.rs",
+        "Serve",
+        &[
+            ("grace", time(iroh::SHUTDOWN_GRACE)),
+            ("max_silence", time(iroh::ROAMING_TIMEOUT)),
+            ("limits", sizes()),
+        ],
+    );
+
+    check(
+        "rpc/src/setup/client/connect.rs",
+        "Connecting",
+        &[
+            ("max_silence", time(iroh::ROAMING_TIMEOUT)),
+            ("limits", sizes()),
+            ("liveness", liveness()),
+        ],
+    );
+
+    check(
+        "rpc/src/server/router.rs",
+        "Router",
+        &[
+            ("max_silence", time(iroh::ROAMING_TIMEOUT)),
+            ("limits", sizes()),
+        ],
+    );
+
+    let it = SizeLimits::new();
+    check(
+        "rpc/src/size_limits.rs",
+        "SizeLimits",
+        &[
+            ("max_message_bytes", bytes(it.message_bytes())),
+            ("max_metadata_bytes", bytes(it.metadata_bytes())),
+        ],
+    );
+}
+
+#[test]
+fn connections_over_iroh_document_their_defaults() {
+    let it = iroh::LivenessConfig::default();
+    check(
+        "rpc/src/link/client/liveness.rs",
+        "LivenessConfig",
+        &[
+            ("interval", time(it.interval)),
+            ("timeout", time(it.timeout)),
+        ],
+    );
+
+    let it = iroh::Limits::default();
+    check(
+        "rpc/src/link/server/calls.rs",
+        "Limits",
+        &[
+            ("max_calls", count(it.max_calls)),
+            ("first_frame", time(it.first_frame)),
+        ],
+    );
+}
+
+#[test]
+fn channels_document_their_defaults() {
+    let it = PoolConfig::default();
+    check(
+        "rpc/src/pool/config.rs",
+        "PoolConfig",
+        &[
+            ("connect_timeout", time(it.connect_timeout)),
+            ("backoff", backoff(it.backoff)),
+            ("stable_after", time(it.stable_after)),
+            ("idle_timeout", time(it.idle_timeout)),
+            ("max_connections", count(it.max_connections)),
+        ],
+    );
+
+    let it = DualConfig::default();
+    check(
+        "rpc/src/runner/dual/config.rs",
+        "DualConfig",
+        &[
+            ("silence", time(it.silence)),
+            ("probe_timeout", time(it.probe_timeout)),
+            ("probe_interval", time(it.probe_interval)),
+            ("good_probes", count(it.good_probes)),
+            ("cool_down", backoff(it.cool_down)),
+            ("stable_after", time(it.stable_after)),
+            ("latency_threshold", time(it.latency_threshold)),
+            ("idle_after", time(it.idle_after)),
+        ],
+    );
+
+    let delays = |file| {
+        backoff(Backoff {
+            first: Duration::from_millis(literal(file, "from_millis(")),
+            longest: Duration::from_secs(literal(file, "from_secs(")),
+        })
+    };
+    let file = "rpc/src/middleware/retry.rs";
+    check(
+        file,
+        "Retry",
+        &[
+            ("max_attempts", count(literal(file, "max_attempts: "))),
+            ("backoff", delays(file)),
+        ],
+    );
+
+    let file = "rpc/src/middleware/policy/method.rs";
+    check(file, "MethodPolicy", &[("backoff", delays(file))]);
+
+    let file = "rpc/src/peers/answers.rs";
+    check(
+        file,
+        "Answers",
+        &[("concurrency", count(literal(file, "CONCURRENCY: usize = ")))],
+    );
+}
+
+#[test]
+fn iroh_documents_its_defaults() {
+    let it = iroh::AcceptConfig::default();
+    let iroh::Limits {
+        max_calls,
+        first_frame,
+    } = it.connection;
+    let connection = format!("{} calls, and {}", count(max_calls), time(first_frame));
+    check(
+        "rpc/src/transport/iroh/accept.rs",
+        "AcceptConfig",
+        &[
+            ("max_connections", count(it.max_connections)),
+            (
+                "max_connections_per_peer",
+                count(it.max_connections_per_peer),
+            ),
+            ("max_calls_per_peer", count(it.max_calls_per_peer)),
+            ("max_handshakes", count(it.max_handshakes)),
+            ("handshake_timeout", time(it.handshake_timeout)),
+            ("connection", connection),
+        ],
+    );
+
+    check(
+        "rpc/src/transport/iroh/accept.rs",
+        "IrohServer",
+        &[
+            ("max_silence", time(iroh::ROAMING_TIMEOUT)),
+            ("max_calls", count(iroh::MAX_CALLS)),
+            ("max_inbound_bytes", bytes(iroh::MAX_INBOUND_BYTES)),
+            ("max_unread_bytes", bytes(iroh::MAX_UNREAD_BYTES)),
+        ],
+    );
+
+    check(
+        "rpc/src/transport/iroh/connect.rs",
+        "IrohConnector",
+        &[
+            ("connect_timeout", time(iroh::CONNECT_TIMEOUT)),
+            ("liveness", liveness()),
+        ],
+    );
+
+    check(
+        "rpc/src/transport/iroh/network.rs",
+        "NetworkConfig",
+        &[
+            ("congestion", code(iroh::Congestion::default())),
+            ("liveness", liveness()),
+        ],
+    );
+}
+
+#[test]
+fn grpc_documents_its_defaults() {
+    let it = grpc::GrpcConfig::default();
+    let grpc::KeepAlive { interval, timeout } = it.keep_alive.unwrap();
+    check(
+        "rpc/src/transport/grpc/config.rs",
+        "GrpcConfig",
+        &[
+            ("max_connections", count(it.max_connections)),
+            (
+                "max_connections_per_address",
+                count(it.max_connections_per_address),
+            ),
+            (
+                "max_connections_per_identity",
+                count(it.max_connections_per_identity),
+            ),
+            ("max_handshakes", count(it.max_handshakes)),
+            (
+                "max_handshakes_per_address",
+                count(it.max_handshakes_per_address),
+            ),
+            ("handshake_timeout", time(it.handshake_timeout)),
+            ("max_calls", count(it.max_calls)),
+            (
+                "max_calls_per_connection",
+                count(it.max_calls_per_connection),
+            ),
+            ("max_message_bytes", bytes(it.max_message_bytes)),
+            ("max_inbound_bytes", bytes(it.max_inbound_bytes)),
+            ("keep_alive", pings(interval, timeout)),
+        ],
+    );
+
+    let it = grpc::KeepAlive::default();
+    check(
+        "rpc/src/transport/grpc/config.rs",
+        "KeepAlive",
+        &[
+            ("interval", time(it.interval)),
+            ("timeout", time(it.timeout)),
+        ],
+    );
+
+    let permitted = |name: &str| {
+        let prefix = format!("{name}: Duration = Duration::from_secs(");
+        literal("rpc/src/transport/grpc/http2/keep_alive.rs", &prefix)
+    };
+    let [busy, idle] = ["PERMITTED_INTERVAL", "PERMITTED_IDLE_INTERVAL"].map(permitted);
+    let permitted = format!("{busy} seconds, and {idle} seconds");
+    check(
+        "rpc/src/transport/grpc/client/connector.rs",
+        "GrpcConnector",
+        &[
+            ("permitted_ping_interval", permitted),
+            ("connect_timeout", time(grpc::CONNECT_TIMEOUT)),
+            ("max_silence", time(timeout)),
+        ],
+    );
+
+    let messages = literal(
+        "rpc/src/transport/grpc/config.rs",
+        "MAX_UNREAD_BYTES: usize = ",
+    );
+    let unread = messages * SizeLimits::new().message_bytes() as u64;
+    check(
+        "rpc/src/transport/grpc/server/grpc_server.rs",
+        "GrpcServer",
+        &[("max_unread_bytes", bytes(unread))],
+    );
+}
+
+#[test]
+fn configuration_files_document_their_defaults() {
+    let it = GrpcLimits::default().config();
+    let grpc::KeepAlive { interval, timeout } = it.keep_alive.unwrap();
+    check(
+        "rpc/src/runner/config/grpc.rs",
+        "GrpcLimits",
+        &[
+            ("max_connections", count(it.max_connections)),
+            (
+                "max_connections_per_address",
+                count(it.max_connections_per_address),
+            ),
+            (
+                "max_connections_per_identity",
+                count(it.max_connections_per_identity),
+            ),
+            ("max_handshakes", count(it.max_handshakes)),
+            (
+                "max_handshakes_per_address",
+                count(it.max_handshakes_per_address),
+            ),
+            ("handshake_timeout", time(it.handshake_timeout)),
+            ("max_calls", count(it.max_calls)),
+            (
+                "max_calls_per_connection",
+                count(it.max_calls_per_connection),
+            ),
+            ("max_message_bytes", bytes(it.max_message_bytes)),
+            ("max_inbound_bytes", bytes(it.max_inbound_bytes)),
+            ("keep_alive", time(interval)),
+            ("keep_alive_timeout", time(timeout)),
+        ],
+    );
+
+    let it = RunnerConfig::parse("mode = 'iroh'", "DEMO", []).unwrap();
+    check(
+        "rpc/src/runner/config/settings.rs",
+        "RunnerConfig",
+        &[
+            ("mode", NO_NUMBER),
+            ("reflection", code(it.reflection)),
+            ("shutdown_grace", time(it.shutdown_grace)),
+            ("iroh", NO_NUMBER),
+            ("grpc", NO_NUMBER),
+            ("migration", NO_NUMBER),
+            ("dual", NO_NUMBER),
+        ],
+    );
+
+    check(
+        "rpc/src/runner/config/settings.rs",
+        "IrohSettings",
+        &[
+            ("bind", NO_NUMBER),
+            ("secret_key_file", NO_NUMBER),
+            ("relays", code(it.iroh.relays)),
+        ],
+    );
+}
+
+#[test]
+fn raft_documents_its_defaults() {
+    let queue =
+        |it: QueueLimits| format!("{} messages and {}", count(it.messages), bytes(it.bytes));
+    let it = TransportConfig::new("orders", 1);
+    check(
+        "raft-transport/src/config.rs",
+        "TransportConfig",
+        &[
+            ("cluster", NO_NUMBER),
+            ("id", NO_NUMBER),
+            ("mode", code(it.mode)),
+            ("insecure", code(it.insecure)),
+            ("election_timeout", time(it.election_timeout)),
+            ("stale_after", time(it.stale_after)),
+            ("election", queue(it.election)),
+            ("heartbeat", queue(it.heartbeat)),
+            ("log_append", queue(it.log_append)),
+            ("in_flight", queue(it.in_flight)),
+            ("append_window", time(it.append_window)),
+            ("suspect_after", time(it.suspect_after)),
+            ("redial", backoff(it.redial)),
+            ("snapshot", NO_NUMBER),
+        ],
+    );
+
+    let it = it.snapshot;
+    check(
+        "raft-transport/src/config.rs",
+        "SnapshotConfig",
+        &[
+            ("directory", NO_NUMBER),
+            ("bytes_per_second", bytes(it.bytes_per_second.unwrap())),
+            ("max_bytes", bytes(it.max_bytes)),
+            ("idle_timeout", time(it.idle_timeout)),
+            ("give_up_after", time(it.give_up_after)),
+            ("keep_partial", time(it.keep_partial)),
+        ],
+    );
+
+    let file = "raft-transport/src/openraft/open.rs";
+    check(
+        file,
+        "StoreOptions",
+        &[
+            ("durability", NO_NUMBER),
+            ("cache_bytes", bytes(literal(file, "cache_bytes: "))),
+            ("member", NO_NUMBER),
+        ],
+    );
+}
+
+#[test]
+fn services_document_their_defaults() {
+    let file = "services/src/image/config.rs";
+    check(
+        file,
+        "ImageConfig",
+        &[
+            ("folder", NO_NUMBER),
+            ("images", NO_NUMBER),
+            (
+                "max_cached_bytes",
+                bytes(literal(file, "max_cached_bytes: ")),
+            ),
+            ("keep_free_bytes", bytes(literal(file, "keep_free_bytes: "))),
+        ],
+    );
+
+    let free = literal("services/src/vm/host/vm_host.rs", "KEEP_FREE_BYTES: u64 = ");
+    check(
+        "services/src/vm/host/config.rs",
+        "HostConfig",
+        &[("keep_free_bytes", bytes(free))],
+    );
+}
+
+/// Checks that each field or method of the struct `owner` documents the value in its row, and that each public field has a row.
+#[track_caller]
+fn check(file: &str, owner: &str, rows: &[(&str, String)]) {
+    let source = fs::read_to_string(root().join(file)).unwrap();
+    let (_, source) = source.split_once(&format!("\npub struct {owner}")).unwrap();
+    let body = source.lines().skip(1).take_while(|it| *it != "}");
+    for (field, _) in body.filter_map(|it| it.strip_prefix("    pub ")?.split_once(':')) {
+        assert!(
+            rows.iter().any(|it| it.0 == field),
+            "{owner}::{field} has no row"
+        );
+    }
+    for (item, value) in rows.iter().filter(|it| it.1 != NO_NUMBER) {
+        let forms = [
+            format!("pub {item}:"),
+            format!("pub fn {item}("),
+            format!("pub const fn {item}("),
+        ];
+        let start = forms.iter().find_map(|it| source.find(it.as_str()));
+        let start = start.unwrap_or_else(|| panic!("{file} has no {owner}::{item}"));
+        let above = source[..start].trim_end().lines().rev().map(str::trim);
+        let mut lines: Vec<_> = above
+            .skip_while(|it| it.starts_with("#["))
+            .map_while(|it| it.strip_prefix("///"))
+            .collect();
+        lines.reverse();
+        let (comment, expected) = (lines.concat() + " ", format!("The default is {value}"));
+        // The ending keeps 16 from matching 160 or 16,384.
+        let is_stated = [" ", ". ", ", "]
+            .iter()
+            .any(|end| comment.contains(&format!("{expected}{end}")));
+        assert!(
+            is_stated,
+            "{file}: {owner}::{item} must say {expected:?}, but says:{comment}"
+        );
+    }
+}
+
+/// Reads the first number that follows `prefix` in a source file, such as `4`, `64 * 1024` or `1 << 30`. Use it for values that are
+/// private, or that need a feature which this program does not enable. A named factor ends the number.
+fn literal(file: &str, prefix: &str) -> u64 {
+    let source = fs::read_to_string(root().join(file)).unwrap();
+    let number = |text: &str| text.trim().replace('_', "").parse::<u64>().ok();
+    let value = source.split(prefix).skip(1).find_map(|rest| {
+        let text = rest.split([',', ';', ')']).next()?;
+        let (factors, shift) = text.split_once("<<").unwrap_or((text, "0"));
+        let product = factors.split('*').map_while(number).reduce(|a, b| a * b)?;
+        Some(product << number(shift)?)
+    });
+    value.unwrap_or_else(|| panic!("{file} has no number after {prefix:?}"))
+}
+
+fn count(value: impl Display) -> String {
+    let mut digits = value.to_string();
+    if digits.len() > 4 {
+        digits.insert(digits.len() - 3, ',');
+    }
+    digits
+}
+
+fn bytes(value: impl TryInto<u64, Error: Debug>) -> String {
+    let value: u64 = value.try_into().unwrap();
+    match value.trailing_zeros() {
+        30.. => format!("{} GiB", value >> 30),
+        20..30 => format!("{} MiB", value >> 20),
+        10..20 => format!("{} KiB", value >> 10),
+        _ => format!("{value} bytes"),
+    }
+}
+
+fn time(value: Duration) -> String {
+    match value.as_millis() {
+        millis @ 0..1000 => format!("{millis} ms"),
+        1000 => "1 second".to_owned(),
+        _ => format!("{} seconds", value.as_secs_f64()),
+    }
+}
+
+fn code(value: impl Debug) -> String {
+    format!("`{value:?}`")
+}
+
+fn backoff(Backoff { first, longest }: Backoff) -> String {
+    if first == longest {
+        return time(first);
+    }
+    format!("{}, doubling up to {}", time(first), time(longest))
+}
+
+fn pings(interval: Duration, timeout: Duration) -> String {
+    let (interval, timeout) = (time(interval), time(timeout));
+    format!("an interval of {interval} and a timeout of {timeout}")
+}
+
+fn liveness() -> String {
+    let iroh::LivenessConfig { interval, timeout } = iroh::LivenessConfig::default();
+    pings(interval, timeout)
+}
+
+fn sizes() -> String {
+    let it = SizeLimits::new();
+    let (message, metadata) = (bytes(it.message_bytes()), bytes(it.metadata_bytes()));
+    format!("{message} for a message and {metadata} for metadata")
+}
+
+/// Marks a field that is required, has settings of its own, or has a default that is no number.
+const NO_NUMBER: String = String::new();
