@@ -55,6 +55,22 @@ async fn a_node_without_its_data_is_not_believed() {
 }
 
 #[tokio::test]
+async fn a_node_with_a_damaged_log_keeps_its_machines() {
+    let Some(mut site) = Site::new(3).await else {
+        return;
+    };
+    let db = site.machine("db", 3, 7).await;
+    site.kill(3).await;
+    site.ok("mv c/node-3/data/raft damaged").await;
+    site.up(3).await;
+    site.until("grep 'has lost its data' 3.log").await;
+    site.until("blixard member replace 3").await;
+    site.until("blixard node status && blixard vm ls | grep 'db .*running'")
+        .await;
+    assert!(site.disk(&db, "read", 7).await);
+}
+
+#[tokio::test]
 async fn an_old_copy_of_a_folder_neither_hides_nor_doubles_machines() {
     let Some(mut site) = Site::new(3).await else {
         return;
