@@ -14,6 +14,8 @@ use blixard_raft_transport::{QueueLimits, TransportConfig};
 use blixard_rpc::{
     PoolConfig, SizeLimits,
     backoff::Backoff,
+    inspect::MAX_PAGE_SIZE,
+    peers::ADMISSION_TIMEOUT,
     runner::{DualConfig, GrpcLimits, RunnerConfig},
     transport::{grpc, iroh},
 };
@@ -29,6 +31,15 @@ fn serve_and_connect_document_their_defaults() {
             ("limits", sizes()),
         ],
     );
+
+    let limit = format!("more than [{}", time(ADMISSION_TIMEOUT));
+    check_phrase("rpc/src/setup/serve.rs", "Serve", "admit", &limit);
+
+    let file = "rpc/src/setup/endpoint.rs";
+    let first = literal(file, "Self::Port(");
+    let last = first + literal(file, "low]) % ") - 1;
+    let ports = format!("({first} to {last})");
+    check_phrase("rpc/src/setup/serve.rs", "Serve", "bind", &ports);
 
     check(
         "rpc/src/setup/client/connect.rs",
@@ -185,6 +196,10 @@ fn iroh_documents_its_defaults() {
         ],
     );
 
+    let file = "rpc/src/transport/iroh/connect.rs";
+    let in_pool = format!("for up to {}", time(constant(file, "OUTAGE_TIMEOUT")));
+    check_phrase(file, "IrohConnector", "connect_timeout", &in_pool);
+
     check(
         "rpc/src/transport/iroh/network.rs",
         "NetworkConfig",
@@ -239,12 +254,10 @@ fn grpc_documents_its_defaults() {
         ],
     );
 
-    let permitted = |name: &str| {
-        let prefix = format!("{name}: Duration = Duration::from_secs(");
-        literal("rpc/src/transport/grpc/http2/keep_alive.rs", &prefix)
-    };
-    let [busy, idle] = ["PERMITTED_INTERVAL", "PERMITTED_IDLE_INTERVAL"].map(permitted);
-    let permitted = format!("{busy} seconds, and {idle} seconds");
+    let file = "rpc/src/transport/grpc/http2/keep_alive.rs";
+    let busy = time(constant(file, "PERMITTED_INTERVAL"));
+    let idle = time(constant(file, "PERMITTED_IDLE_INTERVAL"));
+    let permitted = format!("{busy}, and {idle}");
     check(
         "rpc/src/transport/grpc/client/connector.rs",
         "GrpcConnector",
@@ -254,6 +267,10 @@ fn grpc_documents_its_defaults() {
             ("max_silence", time(timeout)),
         ],
     );
+
+    let file = "rpc/src/transport/grpc/client/connector.rs";
+    let child = format!("and {} for a child", time(constant(file, "STREAM_TIMEOUT")));
+    check_phrase(file, "GrpcConnector", "connect_timeout", &child);
 
     let messages = literal(
         "rpc/src/transport/grpc/config.rs",
@@ -300,6 +317,18 @@ fn configuration_files_document_their_defaults() {
             ("keep_alive", time(interval)),
             ("keep_alive_timeout", time(timeout)),
         ],
+    );
+
+    let with_interval = GrpcLimits {
+        keep_alive: Some(interval),
+        ..GrpcLimits::default()
+    };
+    let timeout = with_interval.config().keep_alive.unwrap().timeout;
+    check_phrase(
+        "rpc/src/runner/config/grpc.rs",
+        "GrpcLimits",
+        "keep_alive_timeout",
+        &format!("or {} if", time(timeout)),
     );
 
     let it = RunnerConfig::parse("mode = 'iroh'", "DEMO", []).unwrap();
@@ -405,42 +434,173 @@ fn services_document_their_defaults() {
     );
 }
 
-/// Checks that each field or method of the struct `owner` documents the value in its row, and that each public field has a row.
+#[test]
+fn requests_document_their_defaults() {
+    let file = "services/src/vm/keeper/health.rs";
+    check(
+        "services/src/vm/api/health.rs",
+        "HealthCheck",
+        &[
+            ("name", NO_NUMBER),
+            ("probe", NO_NUMBER),
+            ("interval", short_time(constant(file, "INTERVAL"))),
+            ("timeout", short_time(constant(file, "TIMEOUT"))),
+            ("failures", count(literal(file, "FAILURES: u32 = "))),
+            ("successes", count(literal(file, "SUCCESSES: u32 = "))),
+            ("disabled", NO_NUMBER),
+        ],
+    );
+
+    let file = "services/src/vm/machine/recovery.rs";
+    let max_delay = Duration::from_secs(literal(file, "ZERO => Duration::from_secs("));
+    let well_after = constant("services/src/vm/keeper/timers.rs", "RECOVERED_AFTER");
+    check(
+        "services/src/vm/api/health.rs",
+        "RecoveryPolicy",
+        &[
+            ("attempts", NO_NUMBER),
+            ("delay", short_time(constant(file, "FIRST_DELAY"))),
+            ("backoff", count(literal(file, " 0 => "))),
+            ("max_delay", short_time(max_delay)),
+            ("well_after", short_time(well_after)),
+        ],
+    );
+
+    let grace = constant("services/src/vm/machine/stop.rs", "DEFAULT_GRACE");
+    let grace = format!("The default grace period is {}", short_time(grace));
+    check_phrase("services/src/vm/api/service.rs", "Vms", "stop", &grace);
+
+    let valid_for = constant("node/src/cluster/admission_store.rs", "VALID_FOR");
+    check(
+        "services/src/cluster/messages.rs",
+        "NewToken",
+        &[
+            ("role", NO_NUMBER),
+            ("valid_for", short_time(valid_for)),
+            ("id", NO_NUMBER),
+            ("replace", NO_NUMBER),
+        ],
+    );
+
+    let size = format!("up to {MAX_PAGE_SIZE}, which is the default");
+    check_phrase("rpc/src/inspect/api.rs", "Query", "page_size", &size);
+}
+
+#[test]
+fn the_node_documents_its_defaults() {
+    let file = "node/src/config/settings.rs";
+    let default = |name: &str| literal(file, &format!("fn {name}() -> u64 {{"));
+    check(
+        file,
+        "NodeSettings",
+        &[
+            ("id", NO_NUMBER),
+            ("data", NO_NUMBER),
+            ("access", NO_NUMBER),
+            ("metrics", NO_NUMBER),
+            ("low_disk_bytes", bytes(default("low_disk_bytes"))),
+        ],
+    );
+
+    let timeout = Duration::from_millis(default("election_timeout_ms"));
+    check(
+        file,
+        "RaftSettings",
+        &[
+            ("cluster", NO_NUMBER),
+            ("carry", NO_NUMBER),
+            ("election_timeout_ms", time(timeout)),
+        ],
+    );
+
+    check(
+        file,
+        "ImageSettings",
+        &[
+            ("shared", NO_NUMBER),
+            ("max_cached_bytes", bytes(default("max_cached_bytes"))),
+        ],
+    );
+}
+
+/// Checks that each field or method of the struct `owner` documents the value in its row. Each public field needs a row, and so does each
+/// method whose default begins with a digit.
 #[track_caller]
 fn check(file: &str, owner: &str, rows: &[(&str, String)]) {
+    let items = items(file, owner);
+    for item in &items {
+        let mut defaults = item.comment.split("The default is ").skip(1);
+        let has_number = defaults.any(|it| it.starts_with(|first: char| first.is_ascii_digit()));
+        if item.is_field || has_number {
+            let name = item.name.as_str();
+            let has_row = rows.iter().any(|it| it.0 == name);
+            assert!(has_row, "{owner}::{name} has no row");
+        }
+    }
+    for (name, value) in rows.iter().filter(|it| it.1 != NO_NUMBER) {
+        check_phrase(file, owner, name, &format!("The default is {value}"));
+    }
+}
+
+/// Checks that the doc comment of a field or method contains `expected`.
+#[track_caller]
+fn check_phrase(file: &str, owner: &str, name: &str, expected: &str) {
+    let item = items(file, owner).into_iter().find(|it| it.name == name);
+    let item = item.unwrap_or_else(|| panic!("{file} has no {owner}::{name}"));
+    let comment = item.comment + " ";
+    // The ending keeps 16 from matching 160 or 16,384.
+    let is_stated = [" ", ". ", ", ", "]"]
+        .iter()
+        .any(|end| comment.contains(&format!("{expected}{end}")));
+    assert!(
+        is_stated,
+        "{file}: {owner}::{name} must say {expected:?}, but says:{comment}"
+    );
+}
+
+/// A public field or method, with its doc comment on one line.
+struct Item {
+    name: String,
+    comment: String,
+    is_field: bool,
+}
+
+/// Returns the fields and methods between the struct or trait `owner` and the next public struct.
+fn items(file: &str, owner: &str) -> Vec<Item> {
     let source = fs::read_to_string(root().join(file)).unwrap();
-    let (_, source) = source.split_once(&format!("\npub struct {owner}")).unwrap();
-    let body = source.lines().skip(1).take_while(|it| *it != "}");
-    for (field, _) in body.filter_map(|it| it.strip_prefix("    pub ")?.split_once(':')) {
-        assert!(
-            rows.iter().any(|it| it.0 == field),
-            "{owner}::{field} has no row"
-        );
+    let (_, source) = ["struct", "trait"]
+        .iter()
+        .find_map(|kind| source.split_once(&format!("\npub {kind} {owner}")))
+        .unwrap_or_else(|| panic!("{file} has no {owner}"));
+    let (mut found, mut comment) = (Vec::new(), String::new());
+    let lines = source.lines().skip(1);
+    for line in lines.take_while(|it| !it.starts_with("pub struct ")) {
+        let line = line.trim();
+        if let Some(text) = line.strip_prefix("///") {
+            comment.push_str(text);
+        } else if !line.starts_with("#[") {
+            let comment = std::mem::take(&mut comment);
+            let rest = ["pub fn ", "pub const fn ", "async fn ", "pub "]
+                .iter()
+                .find_map(|prefix| line.strip_prefix(*prefix))
+                .unwrap_or_default();
+            let Some(end) = rest.find([':', '(', '<', ' ']) else {
+                continue;
+            };
+            found.push(Item {
+                name: rest[..end].to_owned(),
+                comment,
+                is_field: rest[end..].starts_with(':'),
+            });
+        }
     }
-    for (item, value) in rows.iter().filter(|it| it.1 != NO_NUMBER) {
-        let forms = [
-            format!("pub {item}:"),
-            format!("pub fn {item}("),
-            format!("pub const fn {item}("),
-        ];
-        let start = forms.iter().find_map(|it| source.find(it.as_str()));
-        let start = start.unwrap_or_else(|| panic!("{file} has no {owner}::{item}"));
-        let above = source[..start].trim_end().lines().rev().map(str::trim);
-        let mut lines: Vec<_> = above
-            .skip_while(|it| it.starts_with("#["))
-            .map_while(|it| it.strip_prefix("///"))
-            .collect();
-        lines.reverse();
-        let (comment, expected) = (lines.concat() + " ", format!("The default is {value}"));
-        // The ending keeps 16 from matching 160 or 16,384.
-        let is_stated = [" ", ". ", ", "]
-            .iter()
-            .any(|end| comment.contains(&format!("{expected}{end}")));
-        assert!(
-            is_stated,
-            "{file}: {owner}::{item} must say {expected:?}, but says:{comment}"
-        );
-    }
+    found
+}
+
+/// Reads a private constant that is declared with `Duration::from_secs`.
+fn constant(file: &str, name: &str) -> Duration {
+    let prefix = format!("const {name}: Duration = Duration::from_secs(");
+    Duration::from_secs(literal(file, &prefix))
 }
 
 /// Reads the first number that follows `prefix` in a source file, such as `4`, `64 * 1024` or `1 << 30`. Use it for values that are
@@ -449,7 +609,7 @@ fn literal(file: &str, prefix: &str) -> u64 {
     let source = fs::read_to_string(root().join(file)).unwrap();
     let number = |text: &str| text.trim().replace('_', "").parse::<u64>().ok();
     let value = source.split(prefix).skip(1).find_map(|rest| {
-        let text = rest.split([',', ';', ')']).next()?;
+        let text = rest.split([',', ';', ')', '}', '+']).next()?;
         let (factors, shift) = text.split_once("<<").unwrap_or((text, "0"));
         let product = factors.split('*').map_while(number).reduce(|a, b| a * b)?;
         Some(product << number(shift)?)
@@ -480,6 +640,15 @@ fn time(value: Duration) -> String {
         millis @ 0..1000 => format!("{millis} ms"),
         1000 => "1 second".to_owned(),
         _ => format!("{} seconds", value.as_secs_f64()),
+    }
+}
+
+/// Formats a time like the messages of the services, whose comments also appear in `.proto` files.
+fn short_time(value: Duration) -> String {
+    match value.as_secs() {
+        3600 => "1 hour".to_owned(),
+        seconds if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
+        seconds => format!("{seconds} s"),
     }
 }
 

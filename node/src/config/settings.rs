@@ -54,7 +54,7 @@ pub struct NodeSettings {
     pub access: PathBuf,
     /// Address for `/metrics` and the status page, over plain HTTP. Only Prometheus and operators should be able to reach this address.
     pub metrics: Option<SocketAddr>,
-    /// Minimum free disk space in bytes. With less free space, the node is degraded.
+    /// Minimum free disk space in bytes. With less free space, the node is degraded. The default is 1 GiB.
     #[serde(default = "low_disk_bytes")]
     pub low_disk_bytes: u64,
 }
@@ -81,7 +81,7 @@ pub struct RaftSettings {
     pub cluster: String,
     /// Transport for calls to other members: `grpc`, `iroh` or `dual`. It is read again on SIGHUP.
     pub carry: Carry,
-    /// Minimum election timeout in milliseconds. The maximum is twice as long.
+    /// Minimum election timeout in milliseconds. The maximum is twice as long. The default is 150 ms.
     #[serde(default = "election_timeout_ms")]
     pub election_timeout_ms: u64,
 }
@@ -113,7 +113,7 @@ impl From<Carry> for Mode {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VmSettings {
-    /// QEMU binary, as a name or a path.
+    /// QEMU binary, as a name or a path. The default is `qemu-system-x86_64`.
     #[serde(default = "binary")]
     pub binary: PathBuf,
     /// Folder with the kernels and disks of the machines.
@@ -128,7 +128,7 @@ pub struct VmSettings {
 pub struct ImageSettings {
     /// Folder with the files that may be shared.
     pub shared: PathBuf,
-    /// Maximum disk space for fetched images, in bytes.
+    /// Maximum disk space for fetched images, in bytes. The default is 64 GiB.
     #[serde(default = "max_cached_bytes")]
     pub max_cached_bytes: u64,
 }

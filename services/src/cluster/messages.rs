@@ -171,7 +171,7 @@ pub enum PeerRole {
 pub struct NewToken {
     /// Role that the holder receives.
     pub role: PeerRole,
-    /// Time after which the token is rejected. Defaults to one hour. The maximum is 30 days.
+    /// Time after which the token is rejected. The default is 1 hour. The maximum is 30 days.
     pub valid_for: Option<Duration>,
     /// Id of the new node. By default, the cluster chooses a free id. Only for the role `NODE`.
     pub id: Option<u64>,
