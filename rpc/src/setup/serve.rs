@@ -82,7 +82,7 @@ pub fn serve(services: impl Into<Router>) -> Serve {
 
 /// Settings of [`serve`].
 ///
-/// In the examples, `router` is a [`Router`] with your services. The examples call the server with a
+/// In the examples, `router` is a [`Router`] with your services. Most examples call the server with a
 /// [`ReflectionClient`](crate::reflection::ReflectionClient), where a program would use its generated client.
 #[must_use = "nothing is served until this value is awaited or spawned"]
 pub struct Serve {
@@ -142,12 +142,18 @@ impl Serve {
     /// ```
     /// # #[cfg(not(feature = "iroh"))] fn main() {}
     /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
-    /// # use blixard_rpc::{SizeLimits, connect, serve, reflection::ReflectionClient};
-    /// # let router = blixard_rpc::Router::new();
+    /// # use blixard_rpc::{Result, Router, SizeLimits, connect, iroh_service, serve};
+    /// # #[iroh_service(package = "demo.v1")]
+    /// # trait Notes { async fn save(&self, text: String) -> Result<u64>; }
+    /// # struct MyNotes;
+    /// # impl Notes for MyNotes { async fn save(&self, text: String) -> Result<u64> { Ok(text.len() as u64) } }
+    /// # let router = Router::new().add(NotesServer::new(MyNotes));
     /// let limits = SizeLimits::new().max_message_bytes(64 << 20);
     /// let server = serve(router).limits(limits).bind("127.0.0.1:0").spawn().await?;
     /// let channel = connect(server.ticket()).limits(limits).await?; // both sides need the higher limit
-    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    ///
+    /// let text = "a".repeat(11 << 20); // above the default limit
+    /// assert!(NotesClient::new(channel).save(text).await.is_ok());
     /// # Ok(()) }
     /// ```
     pub fn limits(mut self, sizes: SizeLimits) -> Self {

@@ -161,6 +161,17 @@ impl Serving {
     ///
     /// # Errors
     /// Fails if the handlers of the signals cannot be installed.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::serve;
+    /// # let router = blixard_rpc::Router::new();
+    /// let server = serve(router).spawn().await?;
+    /// std::fs::write("server.ticket", server.ticket())?;
+    /// server.until_signal().await?; // returns after the shutdown
+    /// # Ok(()) }
+    /// ```
     pub async fn until_signal(self) -> Result<()> {
         self.until(Signals::new()?).await;
         Ok(())

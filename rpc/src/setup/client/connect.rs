@@ -114,7 +114,7 @@ pub trait ConnectClient: Sized {
 
 /// Settings of [`connect`]. Await this value to connect. Settings of the transport that the target does not use are ignored.
 ///
-/// In the examples, `server` is the handle of a running server. The examples call the server with a
+/// In the examples, `server` is the handle of a running server. Most examples call the server with a
 /// [`ReflectionClient`](crate::reflection::ReflectionClient), where a program would use its generated client.
 #[derive(Debug)]
 #[must_use = "nothing happens until this value is awaited"]
@@ -139,6 +139,19 @@ impl Group {
     /// # Errors
     /// The future returns the errors of [`set`](Self::set) and of [`connect`]. A group may be empty
     /// only if it is [`lazy`](Connecting::lazy).
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{Group, serve};
+    /// # let router = blixard_rpc::Router::new();
+    /// # let first = serve(router.clone()).bind("127.0.0.1:0").spawn().await?;
+    /// # let second = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// let group = Group::connect([first.ticket(), second.ticket()]).await?;
+    /// assert_eq!(group.members().len(), 2);
+    /// # Ok(()) }
+    /// ```
     pub fn connect(targets: impl IntoIterator<Item: fmt::Display>) -> Connecting<Self> {
         let targets = targets.into_iter().map(|it| it.to_string()).collect();
         Connecting {
@@ -336,14 +349,20 @@ impl<T> Connecting<T> {
     /// # #[cfg(not(feature = "iroh"))] fn main() {}
     /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
     /// # use std::time::Duration;
-    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
-    /// # let router = blixard_rpc::Router::new();
+    /// # use blixard_rpc::{Code, Result, Router, connect, iroh_service, serve};
+    /// # #[iroh_service(package = "demo.v1")]
+    /// # trait Jobs { async fn wait_forever(&self) -> Result<()>; }
+    /// # struct MyJobs;
+    /// # impl Jobs for MyJobs { async fn wait_forever(&self) -> Result<()> { std::future::pending().await } }
+    /// # let router = Router::new().add(JobsServer::new(MyJobs));
     /// use blixard_rpc::middleware::Deadline;
     ///
     /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
-    /// let deadline = Deadline::default_of(Duration::from_secs(30));
+    /// let deadline = Deadline::default_of(Duration::from_millis(200));
     /// let channel = connect(server.ticket()).layer(deadline).await?;
-    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    ///
+    /// let status = JobsClient::new(channel).wait_forever().await.unwrap_err();
+    /// assert_eq!(status.code(), Code::DeadlineExceeded);
     /// # Ok(()) }
     /// ```
     pub fn layer(mut self, layer: impl Layer) -> Self {
