@@ -118,7 +118,7 @@ pub trait Dispatch: Send + Sync + 'static {
 
     /// Returns the connection, server or group to which this dispatch leads.
     ///
-    /// Without a destination, [`Channel::flush`] covers only the calls through that channel, and
+    /// If it returns `None`, [`Channel::flush`] covers only the calls through that channel, and
     /// [`Channel::states`] has to sample the state.
     fn destination(&self) -> Option<Destination> {
         self.inner_dispatch()?.destination()

@@ -114,7 +114,9 @@
 //!
 //! # Platforms
 //!
-//! The tests run on Linux (x86-64), and in Chromium for [browsers](guide::browsers). The README lists the checks for other platforms.
+//! The tests run on Linux (x86-64), and in Chromium for [browsers](guide::browsers).
+//! The quickstart also runs on Linux (aarch64) under qemu-user, and on Windows under Wine, as do the tests of named pipes. For macOS,
+//! Android and iOS, the crate is only checked with `cargo check`.
 //!
 // `serve` exists only with a network transport.
 #![cfg_attr(not(any(feature = "iroh", feature = "grpc")), doc = "[`serve`]: setup")]

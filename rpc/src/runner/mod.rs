@@ -1,11 +1,13 @@
 //! Serves and calls services over iroh and gRPC at the same time, and moves services from one transport to the other without downtime.
+//! Prefer [`serve`](crate::serve) with [`migration`](crate::setup::Serve::migration), and [`connect`](crate::connect) with
+//! [`or`](crate::setup::Connecting::or), which use this module.
 //!
 //! - On the server, a [`ServiceRunner`] serves a router on iroh, on gRPC, or on both, as selected by its [`Mode`]. A [`MigrationStrategy`]
 //!   assigns transports to services and can be changed at runtime. Calls in flight continue on their transport. New calls on a transport
 //!   that no longer carries the service are redirected.
 //! - On the client, a [`DualChannel`] combines two channels. It prefers one side, uses the other while the preferred side is away, and
 //!   then returns. It follows a service that has moved. [`DualChannel::stats`] reports the calls and the state of both sides.
-//! - With the feature `config`, a `RunnerConfig` reads all settings from a TOML file and from environment variables.
+//! - With the feature `config`, a `ServerConfig` reads all settings from a TOML file and from environment variables.
 //!
 //! # Moving a service
 //!

@@ -17,7 +17,8 @@ use crate::platform::small_file;
 use crate::runner::{Carry, DualConfig, MigrationStrategy, Mode, Prefer, Transport};
 
 /// Configuration of a [`ServiceRunner`](crate::runner::ServiceRunner) and a [`DualChannel`](crate::runner::DualChannel), read from a TOML
-/// file and from environment variables.
+/// file and from environment variables. Prefer [`ServerConfig`](super::ServerConfig), which also reads size limits and the settings of
+/// relays.
 ///
 /// Unknown keys and values that are not allowed are errors. All errors are reported together, each with the key, the value and the allowed
 /// values. `mode` is required, and so is `grpc.listen` if gRPC is served. All other settings have the defaults that are shown here:
@@ -25,8 +26,6 @@ use crate::runner::{Carry, DualConfig, MigrationStrategy, Mode, Prefer, Transpor
 /// ```toml
 #[doc = include_str!("../../../docs/runner.toml")]
 /// ```
-///
-/// [`ServerConfig`](super::ServerConfig) also reads the limits for sizes, and the settings of relays.
 ///
 /// Environment variables override the file. The name of a variable consists of a prefix that the program chooses, and of the key in
 /// capitals with two underscores for each dot. For example, `DEMO_GRPC__LISTEN` sets `grpc.listen`. The full name of a service keeps its

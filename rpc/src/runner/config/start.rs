@@ -48,7 +48,10 @@ impl super::server::ServerConfig {
 }
 
 impl RunnerConfig {
-    /// Creates a runner for `router`, and binds its addresses. Call [`ServiceRunner::start`] to serve.
+    /// Creates a runner for `router`, and binds its addresses. Prefer [`ServerConfig::runner`](super::ServerConfig::runner), which also
+    /// applies size limits and the settings of relays.
+    ///
+    /// Call [`ServiceRunner::start`] to serve.
     ///
     /// # Errors
     /// Fails if the migration strategy names a service that does not exist or leaves a service without a transport that is served, if a

@@ -17,6 +17,7 @@ use crate::{
 };
 
 /// One channel over two transports. Calls use the preferred transport, and the other one while the preferred transport is away.
+/// Prefer [`connect`](crate::connect) with [`or`](crate::setup::Connecting::or), unless you need a [`DualConfig`] or the statistics.
 ///
 /// The [module documentation](super::super) describes when the channel switches, and when it returns.
 ///

@@ -1,6 +1,7 @@
 //! Calls over [gRPC](https://grpc.io). Clients in any language can call the same handlers, and generated clients can call any gRPC server.
+//! Prefer [`serve`](crate::serve) and [`connect`](crate::connect), which accept the settings of this module.
 //!
-//! Prefer [`serve`](crate::serve) and [`connect`](crate::connect), which accept the settings of this module. The types also work alone:
+//! The types also work alone:
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {

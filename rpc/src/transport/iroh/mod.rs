@@ -1,7 +1,7 @@
-//! Carries calls over [iroh](https://iroh.computer): peer-to-peer QUIC connections that are dialled by public key.
+//! Carries calls over [iroh](https://iroh.computer): peer-to-peer QUIC connections that are dialled by public key. Prefer
+//! [`serve`](crate::serve) and [`connect`](crate::connect), which accept the settings of this module.
 //!
-//! [`serve`](crate::serve) and [`connect`](crate::connect) cover the common cases. Use this module with an endpoint of your own, and close
-//! that endpoint before the program ends; otherwise iroh logs an error.
+//! The types also work with an endpoint of your own. Close that endpoint before the program ends; otherwise iroh logs an error.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {

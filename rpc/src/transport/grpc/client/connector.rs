@@ -171,7 +171,8 @@ impl GrpcConnector {
         self
     }
 
-    /// Sets the trusted root certificates for servers at `https` addresses, and the client certificate.
+    /// Sets the trusted root certificates for servers at `https` addresses, and the client certificate. Prefer
+    /// [`Connecting::tls`](crate::setup::Connecting::tls), unless you use the connector without `connect`.
     #[cfg(feature = "grpc-tls")]
     #[must_use]
     pub fn tls(mut self, tls: ClientTls) -> Self {
@@ -234,7 +235,8 @@ impl GrpcConnector {
         self
     }
 
-    /// Compresses requests with `encoding`, which the servers must support.
+    /// Compresses requests with `encoding`, which the servers must support. Prefer
+    /// [`connect(..).compress(..)`](crate::guide::messages#compression), which applies to all transports.
     #[must_use]
     pub fn send_compressed(mut self, encoding: Encoding) -> Self {
         Arc::make_mut(&mut self.options).set_send(encoding);

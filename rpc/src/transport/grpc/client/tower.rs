@@ -33,8 +33,10 @@ use crate::{
     transport::oneway::OnewayCalls,
 };
 
-/// Calls gRPC servers over a tower service that carries HTTP/2, such as tonic's `Channel`. The service may use TLS and balance calls over
-/// several servers.
+/// Calls gRPC servers over a tower service that carries HTTP/2, such as tonic's `Channel`. Prefer [`connect`](crate::connect), unless you
+/// need tonic's layers or its load balancing.
+///
+/// The service may use TLS and balance calls over several servers.
 ///
 /// ```no_run
 /// # use blixard_rpc::{Channel, transport::grpc::Grpc};

@@ -189,7 +189,10 @@ impl GrpcServer {
         self
     }
 
-    /// Compresses responses with the first of these encodings that the client accepts. By default, responses are not compressed.
+    /// Compresses responses with the first of these encodings that the client accepts. Prefer
+    /// [`router.compress(..)`](crate::guide::messages#compression), which applies to all transports.
+    ///
+    /// By default, responses are not compressed.
     #[must_use]
     pub fn send_compressed(mut self, encodings: &[Encoding]) -> Self {
         self.send = encodings.to_vec();

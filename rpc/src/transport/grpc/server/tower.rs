@@ -24,7 +24,8 @@ use crate::{
     transport::grpc::protocol::encoding::Encoding,
 };
 
-/// Serves any [`Dispatch`] as a tower service, for tonic's own `Server` or another HTTP/2 server.
+/// Serves any [`Dispatch`] as a tower service, for tonic's own `Server` or another HTTP/2 server. Prefer [`serve`](crate::serve), or
+/// [`GrpcServer::into_service`](crate::transport::grpc::GrpcServer::into_service) in an axum application.
 ///
 /// Generated servers implement the tower service themselves, with the default options.
 ///
