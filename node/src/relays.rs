@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_of_the_third_release_open_completely() {
+    fn the_files_of_commit_c824683_open_completely() {
         let folder = blixard_harness::tools::root().join("tests/stored/format-1/relays");
         let relays = Relays::open(&folder).unwrap();
         assert_eq!(relays.urls, [url("https://127.0.0.1:1").unwrap()]);

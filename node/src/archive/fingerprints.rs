@@ -25,7 +25,7 @@ pub(crate) fn write(copy: &Path, images: &Path, faulty: &[String]) -> io::Result
 
 /// Returns the files in `images` that have the name of a disk in `copy`, but not its fingerprint.
 pub(crate) fn strangers(copy: &Path, images: &Path) -> io::Result<Vec<String>> {
-    // Backups of the first three releases have no fingerprints.
+    // Backups from before 0.1.1 have no fingerprints.
     let known = small_file::read_to_string(copy.join(FILE)).unwrap_or_default();
     let is_stranger = |name: &String| match fingerprint(images, name) {
         Ok(found) => !known.contains(&found),

@@ -54,7 +54,7 @@ pub struct Authority {
 impl Authority {
     /// Creates an authority with an ECDSA key on P-256, and writes its files into the folder.
     ///
-    /// If the folder contains only the certificate of an authority, as clusters of the first release do, this certificate remains trusted:
+    /// If the folder contains only the certificate of an authority, as in clusters of commit `aaa05ce`, this certificate remains trusted:
     /// it follows the new one in the same file.
     ///
     /// # Errors

@@ -481,7 +481,7 @@ const fn low_disk_bytes() -> u64 {
     1 << 30
 }
 
-/// The default of the first release, whose files have no such setting. All members need the same
+/// The default of commit `aaa05ce`, whose files have no such setting. All members need the same
 /// value, so it must not change during an upgrade.
 const fn election_timeout_ms() -> u64 {
     150

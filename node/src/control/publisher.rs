@@ -84,7 +84,7 @@ impl Publisher {
                 _ => return Ok(()),
             };
             let patience = match status.code() {
-                // A leader of the third release takes a machine that moves for a new one.
+                // A leader of commit `c824683` takes a machine that moves for a new one.
                 Code::AlreadyExists if !machine.vm.uuid.is_empty() => return Ok(()),
                 // The holder may have deleted its machine a moment ago.
                 Code::AlreadyExists => RETRY,

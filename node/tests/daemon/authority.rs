@@ -68,7 +68,7 @@ fn issue(folder: &Folder, who: &str, valid: Duration) -> String {
 
 /// With a certificate from each release, as in a cluster that has grown.
 #[tokio::test]
-async fn new_certificates_work_with_those_of_the_first_release() {
+async fn new_certificates_work_with_those_of_commit_aaa05ce() {
     let folder = Folder::new("authority-mixed");
     let layout = Layout::create(folder.path(), 1).unwrap();
     Authority::create(folder.path(), "demo").unwrap();

@@ -192,8 +192,8 @@ fn identify(
         ));
     }
     let mut transactions = read(&meta, TRANSACTIONS)?.unwrap_or(0);
-    // An empty log gets a new id, by which the cluster recognizes a lost folder. A log of the first
-    // release has a vote, but no id.
+    // An empty log gets a new id, by which the cluster recognizes a lost folder. A log of commit
+    // `aaa05ce` has a vote, but no id.
     let was_used = store.is_some() || meta.get(VOTE).map_err(broken)?.is_some();
     let is_behind = was_used && !Mark::confirms(folder, transactions)?;
     if is_behind {

@@ -277,7 +277,7 @@ impl Session {
             _ if self.lifecycle().is_dialling() => "it is not admitted yet; call it from a handler",
             Peer::Key(_) => {
                 "it offers no services; it must connect with `connect(..).offer(..)`, which \
-                 earlier releases do not have"
+                 builds from before commit c824683 do not have"
             }
             Peer::Memory => "it offers no services; add them with `Memory::offer`",
             _ => "it uses gRPC, which has no calls to clients; it must connect over iroh",

@@ -15,7 +15,8 @@ use crate::{
 /// Metadata key of a redirect. The value is the [`Transport::name`] of the transport that carries the service.
 pub(super) const CARRIED_BY: &str = "blixard-carried-by";
 
-/// Metadata key of a redirect. The value is the number of changes of the server's [`Migration`]. Release 0.1.0 does not send it.
+/// Metadata key of a redirect. The value is the number of changes of the server's [`Migration`]. Servers of commit `aaa05ce`
+/// do not send it.
 const REVISION: &str = "blixard-migration-revision";
 
 /// Server layer that enforces a [`Migration`] on one transport.

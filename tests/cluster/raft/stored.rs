@@ -195,7 +195,7 @@ async fn a_member_continues_alone_after_a_majority_was_lost() {
     fs::remove_dir_all(folder).unwrap();
 }
 
-/// Formats that were introduced after 0.1.0: an identity, and a backup with one key and one machine that has NAT.
+/// Formats that were introduced in commit `70ceeb4`: an identity, and a backup with one key and one machine that has NAT.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_identity_and_the_backup_of_format_1_open_completely() {
     let stored = root().join("tests/stored/format-1/node");
@@ -233,7 +233,7 @@ async fn the_identity_and_the_backup_of_format_1_open_completely() {
 /// The data folder of a cluster of one node, with a log mark, a key, a machine, a revoked viewer, and
 /// one service that was moved to iroh.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_folder_of_the_third_release_opens_completely() {
+async fn the_data_folder_of_commit_c824683_opens_completely() {
     let stored = root().join("tests/stored/format-1/cluster");
     let folder = Folder::new("stored-cluster");
     init(folder.path(), 1).unwrap();

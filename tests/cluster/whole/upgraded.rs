@@ -42,7 +42,7 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
     let mut cluster = Cluster::form(folder, old.clone()).await;
 
     cluster.share_an_image().await;
-    // The first two releases have no list of machines, so the same name can exist on every node.
+    // Nodes from before commit `c824683` have no list of machines, so the same name can exist on every node.
     let has_control = cluster.has_control().await;
     let has_maintenance = cluster.set_drained(false).await.is_ok();
     let processes = cluster.start_machines(has_control).await;

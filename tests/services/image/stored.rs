@@ -8,7 +8,7 @@ use blixard_services::image::{ImageConfig, ImageHost, ImageState, Images};
 
 use super::node::{Node, in_time};
 
-/// Returns a file that a node of the first release has written.
+/// Returns a file that a node of commit `aaa05ce` has written.
 fn stored(name: &str) -> Vec<u8> {
     let path = root().join(format!("tests/stored/format-1/image/{name}.zst"));
     zstd::decode_all(&*fs::read(path).unwrap()).unwrap()

@@ -11,13 +11,13 @@ use blixard_services::vm::{Change, DiskFormat, Qemu, VmHost, VmState, Vms};
 
 use crate::vm::node::{Folder, Node, QEMU, until};
 
-/// Returns a file that a node of the first release has written.
+/// Returns a file that a node of commit `aaa05ce` has written.
 fn stored(name: &str) -> Vec<u8> {
     let path = root().join(format!("tests/stored/format-1/{name}.zst"));
     zstd::decode_all(&*fs::read(path).unwrap()).unwrap()
 }
 
-/// Returns a node with the stopped machine `machine-1` of the first release. QEMU 7.2 has created its snapshot `before`.
+/// Returns a node with the stopped machine `machine-1` of commit `aaa05ce`. QEMU 7.2 has created its snapshot `before`.
 pub(crate) async fn released_node(qemu: &Path) -> Node {
     let folder = Folder::new();
     let run = folder.0.join("run/fd7c96c7d5e143c9862ddf50a68b73cf");

@@ -115,7 +115,7 @@ async fn a_snapshot_is_restored_after_an_upgrade_of_qemu() {
 }
 
 #[tokio::test]
-async fn a_machine_of_the_first_release_gets_the_type_of_its_snapshot() {
+async fn a_machine_of_commit_aaa05ce_gets_the_type_of_its_snapshot() {
     let Some(current) = current_qemu() else {
         return;
     };
@@ -146,7 +146,7 @@ async fn an_adopted_machine_keeps_the_hardware_of_its_process() {
         }
     })
     .await;
-    // This process has the options of the first release. It holds the lock, so the daemon ends before it starts a process of its own.
+    // This process has the options of commit `aaa05ce`. It holds the lock, so the daemon ends before it starts a process of its own.
     let qemu = std::sync::Arc::clone(node.host.hypervisor());
     let id = MachineId {
         name: vm.name.clone(),
@@ -211,7 +211,7 @@ async fn a_restore_that_cannot_succeed_changes_nothing() {
         )
         .await;
         check(&original, 64 << 20, false, "created with 32 MiB of memory").await;
-        // Snapshots of the first release and of other nodes have no note, so QEMU has to try.
+        // Snapshots of commit `aaa05ce` and of other nodes have no note, so QEMU has to try.
         fs::remove_file(run.join("snapshot-s")).unwrap();
         check(&other, 32 << 20, false, "Machine type received is").await;
         check(&original, 64 << 20, true, "nothing was changed").await;

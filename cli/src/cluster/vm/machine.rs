@@ -102,7 +102,7 @@ impl Name {
     pub(super) async fn check_gone(&self, nodes: &Nodes) -> Result<bool> {
         let name = &self.name;
         let mut lost = match nodes.admin.machines(Some(name)).await {
-            // The first two releases have no registry, and deny methods that they do not know.
+            // Nodes from before commit `c824683` have no registry, and deny methods that they do not know.
             Err(status)
                 if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
             {

@@ -100,7 +100,7 @@ pub(super) async fn show(
 ) -> Result<()> {
     let hardware = match vms.get_hardware(vm.name.clone()).await {
         Ok(response) => Some(response.hardware),
-        // Nodes of 0.1.0 do not have the method. They deny unknown methods to callers who are not admins.
+        // Nodes of commit `aaa05ce` do not have the method. They deny unknown methods to callers who are not admins.
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
             None
         }

@@ -453,7 +453,7 @@ async fn a_copy_that_is_written_over_the_files_is_recognized() {
 }
 
 #[tokio::test]
-async fn a_log_of_the_first_release_is_in_doubt_beside_a_later_mark() {
+async fn a_log_of_commit_aaa05ce_is_in_doubt_beside_a_later_mark() {
     for has_mark in [false, true] {
         let folder = used_folder().await;
         let log = Database::open(folder.0.join("log.redb")).unwrap();

@@ -60,12 +60,12 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 /// streams and small calls. If many streams fill the window nevertheless, acknowledged bytes first make room for small calls.
 pub const SEND_WINDOW_BYTES: u64 = 2 * CONNECTION_WINDOW_BYTES as u64;
 
-/// Number of packets after which release 0.1.0 asked peers for an acknowledgement. No longer used.
+/// Number of packets after which commit `aaa05ce` asked peers for an acknowledgement. No longer used.
 ///
 /// Do not set `ack_frequency_config` on an endpoint: iroh 1.4 can then abort the process when a peer is lost directly after the handshake.
 pub const ACK_PACKETS: u32 = 40;
 
-/// Time after which release 0.1.0 asked peers for an acknowledgement. No longer used: see [`ACK_PACKETS`].
+/// Time after which commit `aaa05ce` asked peers for an acknowledgement. No longer used: see [`ACK_PACKETS`].
 pub const ACK_DELAY: Duration = Duration::from_millis(1);
 
 /// Number of streams that a peer may open for its lanes, in addition to the streams of its calls.

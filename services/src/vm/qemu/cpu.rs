@@ -2,8 +2,8 @@
 
 /// Model of new machines. Current distributions require the level x86-64-v2, and some of them x86-64-v3.
 pub(crate) const DEFAULT: &str = "x86-64-v3";
-/// Model with which nodes of 0.1.0 run all machines.
-pub(crate) const FIRST_RELEASE: &str = "qemu64";
+/// Model with which nodes of commit `aaa05ce` run all machines.
+pub(crate) const QEMU64: &str = "qemu64";
 
 /// Returns the value of the option `-cpu` for a model.
 pub(crate) fn option(model: &str) -> Option<&'static str> {
@@ -18,7 +18,7 @@ pub(crate) fn model(option: &str) -> Option<&'static str> {
 /// The features are listed, because the meaning of `max` depends on the version of QEMU, and because guests slow themselves down to
 /// mitigate the flaws of named Intel models. Without `xsaveopt`, QEMU does not let Linux enable `xsave`, and Linux hangs.
 const MODELS: [(&str, &str); 3] = [
-    (FIRST_RELEASE, "qemu64"),
+    (QEMU64, "qemu64"),
     ("x86-64-v2", "qemu64,+popcnt,+sse4.1,+sse4.2,+ssse3"),
     (
         DEFAULT,

@@ -403,8 +403,8 @@ impl Hypervisor for Qemu {
         self.launch_with(id, spec, &hardware).await
     }
 
-    /// A machine of 0.1.0 has no recorded hardware. It gets the machine type of its latest snapshot with memory, if it has one. The
-    /// default processor can continue such a snapshot, because it has all features of the other models.
+    /// A machine of commit `aaa05ce` has no recorded hardware. It gets the machine type of its latest snapshot with memory, if it has one.
+    /// The default processor can continue such a snapshot, because it has all features of the other models.
     async fn hardware(&self, id: &MachineId, spec: &VmSpec, wanted: &Hardware) -> Hardware {
         let mut hardware = wanted
             .clone()

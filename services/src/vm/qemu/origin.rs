@@ -1,7 +1,7 @@
 //! [`Origin`]: a note of the process and the hardware in which the memory of a snapshot was saved.
 //!
 //! QEMU reverts the disks before it finds out whether it can load the memory. The note tells beforehand that loading must fail, or that it
-//! will succeed. It is only a shortcut: snapshots of 0.1.0 and of other nodes have no note, and are restored with a way back.
+//! will succeed. It is only a shortcut: snapshots of commit `aaa05ce` and of other nodes have no note, and are restored with a way back.
 
 use std::{
     fs,

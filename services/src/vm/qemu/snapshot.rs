@@ -235,7 +235,7 @@ impl<'a> Disks<'a> {
     /// Returns the disks to their state before an interrupted restore, and deletes that state's snapshot. The machine must have no process.
     pub(crate) async fn undo_interrupted(&self) -> Result<()> {
         let inode = |name| fs::metadata(self.folder.join(name)).map(|it| it.ino()).ok();
-        // Each start creates a new log. After a start by 0.1.0, which ignores the note, the saved state would be outdated.
+        // Each start creates a new log. After a start by commit `aaa05ce`, which ignores the note, the saved state would be outdated.
         if inode(LOADING).is_some() && inode(LOADING) == inode(LOG) {
             for disk in &self.disks {
                 if self.of_one(disk).await?.contains_key(UNDO) {
@@ -502,7 +502,7 @@ fn not_noted(folder: &Path, error: &io::Error) -> Status {
 }
 
 /// Name of a file that exists while disks are being restored. Its first line is the name of the snapshot, and its second line
-/// states the format. 0.1.0 writes only the name.
+/// states the format. Commit `aaa05ce` writes only the name.
 pub(crate) const RESTORING: &str = "restoring";
 
 /// Name of the snapshot with the state before a restore, and of an empty file that exists as long as the snapshot may exist. Callers cannot

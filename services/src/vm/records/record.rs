@@ -34,7 +34,7 @@ pub(crate) struct Record {
     /// Number of disks that the machine writes to, counted when its process was started last. If some of them are missing later, they were
     /// lost.
     pub(crate) disks: u32,
-    /// Versioned machine type. Nodes of 0.1.0 drop this field and the next two.
+    /// Versioned machine type. Nodes of commit `aaa05ce` drop this field and the next two.
     machine_type: String,
     /// Processor model without KVM.
     cpu_model: String,
@@ -166,7 +166,7 @@ impl Record {
             .then(|| Self {
                 life,
                 process: self.process.clone(),
-                // A node of 0.1.0 sends no hardware. This node has read it from the process that received the guest.
+                // A node of commit `aaa05ce` sends no hardware. This node has read it from the process that received the guest.
                 machine_type: self.machine_type.clone(),
                 cpu_model: self.cpu_model.clone(),
                 network: self.network,

@@ -16,13 +16,13 @@ pub(crate) struct Form {
 impl Form {
     /// Returns a text such as `pc-q35-7.2 tcg x86-64-v3 nat`.
     ///
-    /// Nodes of 0.1.0 accept only the first two words. They therefore receive exactly the guests that they can continue: those with the
-    /// processor `qemu64` or KVM, and without NAT.
+    /// Nodes of commit `aaa05ce` accept only the first two words. They therefore receive exactly the guests that they can continue: those
+    /// with the processor `qemu64` or KVM, and without NAT.
     pub(crate) fn write(&self) -> String {
         let hardware = &self.hardware;
         let accelerator = if self.kvm { "kvm" } else { "tcg" };
         let mut words = vec![hardware.machine_type.as_str(), accelerator];
-        if !self.kvm && hardware.cpu_model != cpu::FIRST_RELEASE {
+        if !self.kvm && hardware.cpu_model != cpu::QEMU64 {
             words.push(&hardware.cpu_model);
         }
         if hardware.network == Network::Nat {
@@ -36,7 +36,7 @@ impl Form {
         let mut words = form.split(' ');
         let mut hardware = Hardware::default()
             .with_machine_type(words.next().unwrap_or_default())
-            .with_cpu_model(cpu::FIRST_RELEASE);
+            .with_cpu_model(cpu::QEMU64);
         if hardware.machine_type.is_empty() || validate::hardware(&hardware).is_err() {
             return Err(Status::invalid_argument(
                 "the machine type of the guest is invalid",
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn a_form_is_hardware_and_an_accelerator_and_nothing_else() {
         for (model, network, expected) in [
-            // The form that 0.1.0 writes and reads.
+            // The form that commit `aaa05ce` writes and reads.
             ("qemu64", Network::Unspecified, "pc-q35-7.2 tcg"),
             ("qemu64", Network::Nat, "pc-q35-7.2 tcg nat"),
             ("x86-64-v3", Network::Nat, "pc-q35-7.2 tcg x86-64-v3 nat"),
