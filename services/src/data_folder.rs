@@ -232,7 +232,7 @@ fn read(path: &Path) -> io::Result<Identity> {
     };
     identity().ok_or_else(|| {
         refused(format!(
-            "{shown} is damaged, so it is unknown to which node this data folder belongs: restore the file from a backup; nothing was changed"
+            "{shown} is damaged, so it is unknown to which node this data folder belongs: restore the file from a backup of the whole folder; nothing was changed"
         ))
     })
 }

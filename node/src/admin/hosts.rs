@@ -265,7 +265,9 @@ async fn set_drained(admin: &Admin, id: u64, is_drained: bool) -> Result<(), Sta
 }
 
 /// On a terminal, names the machines of a node that `member lost` or `member replace` would give up, and asks.
-pub(crate) async fn confirm_loss(folder: &Path, id: u64) -> Result<(), Failure> {
+///
+/// A node that `is_replaced` keeps the machines that are still in its folder.
+pub(crate) async fn confirm_loss(folder: &Path, id: u64, is_replaced: bool) -> Result<(), Failure> {
     if !is_attended() {
         return Ok(());
     }
@@ -276,8 +278,13 @@ pub(crate) async fn confirm_loss(folder: &Path, id: u64) -> Result<(), Failure> 
     if names.is_empty() {
         return Ok(());
     }
+    let loss = if is_replaced {
+        "each machine that is no longer in that folder"
+    } else {
+        "them"
+    };
     confirm(&format!(
-        "The data folder of node {id} has the only copy of the machines {names}, and the cluster will give it up"
+        "The data folder of node {id} has the only copy of the machines {names}, and the cluster will give up on {loss}"
     ))
 }
 

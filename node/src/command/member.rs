@@ -66,7 +66,8 @@ impl MemberCommand {
     /// Returns the reason why the command has failed.
     pub async fn run(self, folder: &Path, json: bool) -> Result<String, Failure> {
         if let Action::Lost(node) | Action::Replace(node) = &self.action {
-            hosts::confirm_loss(folder, node.value).await?;
+            let is_replaced = matches!(self.action, Action::Replace(_));
+            hosts::confirm_loss(folder, node.value, is_replaced).await?;
         }
         match self.action {
             Action::Ls { .. } => member::list(folder, json).await,

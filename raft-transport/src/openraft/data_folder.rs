@@ -80,7 +80,10 @@ impl DataFolder {
         space: &Space,
     ) -> io::Result<Self> {
         let (log_path, state_path) = (folder.join("log.redb"), folder.join("state.redb"));
-        let remedy = Remedy(member.map(|(_, id)| *id));
+        let remedy = Remedy {
+            folder,
+            member: member.map(|(_, id)| *id),
+        };
         let snapshots = Snapshots::find(&folder.join("snapshots"))?;
 
         let log_found = Found::at(&log_path)?;
@@ -345,18 +348,24 @@ impl Snapshots {
     }
 }
 
-/// Adds the remedy to errors about damaged files. Contains the id of the member, if it is known.
-struct Remedy(Option<u64>);
+/// Adds the remedy to errors about damaged files.
+struct Remedy<'a> {
+    folder: &'a Path,
+    member: Option<u64>,
+}
 
-impl Remedy {
+impl Remedy<'_> {
     fn refuse(&self, path: &Path, problem: &str) -> io::Error {
-        let id = self.0.map_or_else(|| "ID".to_owned(), |id| id.to_string());
+        let id = self
+            .member
+            .map_or_else(|| "ID".to_owned(), |id| id.to_string());
         io::Error::new(
             io::ErrorKind::InvalidData,
             format!(
-                "{} {problem}: restore the file or the data folder, or replace the member: run `node member replace {id}` on another node; \
-                 nothing was changed",
-                path.display()
+                "{} {problem}: restore the file or the data folder, or replace the member: move {} away, start the node, \
+                 and run `node member replace {id}` on another node; nothing was changed",
+                path.display(),
+                self.folder.display()
             ),
         )
     }
