@@ -9,10 +9,16 @@ use std::{
 };
 
 use blixard_harness::net::soon;
-use blixard_rpc::{Result, Status, Streaming, connect, iroh_service, serve};
+use blixard_rpc::{
+    Result, Status, Streaming, connect, iroh_service, serve, transport::grpc::GrpcServer,
+};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use tokio::time::sleep;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::sleep,
+};
 
 #[iroh_service]
 trait Work {
@@ -164,6 +170,31 @@ async fn a_handler_that_becomes_busy_after_a_wait_stops_no_timer_and_no_call() {
                 .unwrap_or_else(|error| panic!("{route}, {bytes:?} bytes: {error}"));
             assert_eq!(client.take().await.unwrap().len(), 2);
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_handler_over_http1_stops_no_timer_and_no_call() {
+    const REQUEST: &[u8] =
+        b"POST /Work/MeetAfterWaiting HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+        content-type: application/proto\r\ncontent-length: 0\r\n\r\n";
+    let server = serve(WorkServer::new(Worker::default()))
+        .without_iroh()
+        .grpc_with("127.0.0.1:0", |it| GrpcServer::new(it).connect_protocol())
+        .spawn()
+        .await
+        .unwrap();
+    let client = WorkClient::new(connect(server.grpc_url().unwrap()).await.unwrap());
+    for _ in 0..5 {
+        let address = server.grpc_addr().unwrap();
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        socket.write_all(REQUEST).await.unwrap();
+        sleep(Duration::from_millis(100)).await;
+        client.meet(0, Bytes::new()).await.unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert_eq!(client.take().await.unwrap().len(), 2);
     }
 }
 

@@ -115,6 +115,11 @@ impl Context {
         )
     }
 
+    /// Returns `false` for a context that the program has created, which is never cancelled.
+    pub(crate) fn is_of_call(&self) -> bool {
+        self.0.method.is_some()
+    }
+
     /// Returns a request of this call's caller, for another handler in this process.
     pub(crate) fn same_caller(&self, path: &str, body: super::Body) -> Request {
         Request {

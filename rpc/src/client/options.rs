@@ -248,7 +248,7 @@ impl CallOptions {
 
     /// Returns the call whose end cancels these calls. A background context never ends, so calls need not watch it.
     pub(super) fn parent(&self) -> Option<&Context> {
-        self.parent.as_ref().filter(|it| !it.path().is_empty())
+        self.parent.as_ref().filter(|it| it.is_of_call())
     }
 
     pub(super) const fn captured(&self) -> Option<&ResponseMetadata> {

@@ -430,7 +430,7 @@ impl<L: Link> Drop for LaneCall<'_, L> {
     }
 }
 
-/// Cancels a call whose response has its own stream. Release 0.1.0 notices a stopped stream only when it writes the next message.
+/// Cancels a call whose response has its own stream. Commit `aaa05ce` notices a stopped stream only when it writes the next message.
 struct CancelOnDrop<L: Link>(Arc<LaneOutbox<L>>, RequestId);
 
 impl<L: Link> Drop for CancelOnDrop<L> {

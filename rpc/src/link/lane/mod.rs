@@ -1,7 +1,7 @@
 //! A lane: one bidirectional stream that carries the frames of many small calls, coalesced into one write per wake-up.
 //!
 //! Both ends of a lane run the same [`Pump`]. It passes received frames to its [`Frames`] implementation and writes the frames in its
-//! [`Outbox`]. There is no timer: the pump writes the queue whenever it runs and the queue is not empty.
+//! [`Outbox`]. The pump writes the queue whenever it runs, unless [`Frames::poll_batch`] or [`Frames::expects_frames`] asks it to wait.
 
 mod outbox;
 mod pump;

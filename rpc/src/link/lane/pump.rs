@@ -84,7 +84,7 @@ pub(crate) enum LaneEnd {
 
 /// Reads the frames of a lane and writes the frames in its [`Outbox`].
 ///
-/// The pump uses no timer. Frames that are queued while other tasks run are written together.
+/// Frames that are queued while other tasks run are written together. Only [`Frames::poll_batch`] can delay them for longer.
 pub(crate) struct Pump<S, R, F: Frames> {
     pub(crate) send: S,
     reader: FrameReader<R>,

@@ -38,6 +38,7 @@ use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
     call::Peer,
     peers::Traffic,
+    platform::waking_workers,
     status::Status,
     transport::grpc::{
         protocol::{Outbound, headers::is_grpc},
@@ -54,7 +55,8 @@ where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (io, returned) = ReturnOnDrop::new(io);
-    serve_calls(shared, io, peer, socket).await;
+    // The handlers run on this task.
+    waking_workers(pin!(serve_calls(shared, io, peer, socket))).await;
     if let Ok(io) = returned.await {
         linger(io).await;
     }

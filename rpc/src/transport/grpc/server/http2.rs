@@ -255,10 +255,10 @@ fn start_batch(
         if let Some(until) = shutdown.on_call() {
             request.body_mut().may_stall();
             let connection = Arc::clone(connection);
-            platform::spawn(async move {
+            platform::spawn(platform::waking_workers(Box::pin(async move {
                 sleep_until(until).await;
                 serve_call(connection, request, respond, false, in_line).await;
-            });
+            })));
         } else {
             // A single request is read as soon as its call begins.
             if !is_grpc(find(request.headers(), &CONTENT_TYPE))
