@@ -188,8 +188,8 @@ impl Status {
     ///
     /// `false` is a guarantee that no handler saw the call. Even a call that is not idempotent can then be sent again.
     ///
-    /// The guarantee covers one call and one hop. A handler, a layer or a relay that passes the status
-    /// on does not pass on the guarantee.
+    /// The guarantee covers one call and one hop. If a handler, a layer or a relay ends its call with
+    /// the status of another call, the guarantee is not passed on.
     #[must_use]
     pub fn was_accepted(&self) -> bool {
         !matches!(self.0.accepted, Accepted::No | Accepted::NoAndReturned)

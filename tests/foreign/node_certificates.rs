@@ -57,7 +57,7 @@ async fn a_python_client_calls_a_node() {
     let (id, rest) = denied.split_once(' ').unwrap();
     assert_eq!(rest, "has no role here\n");
 
-    // The key in the error can be copied into the file of peers.
+    // The key in the error can be copied into the file of roles.
     let file = folder.path().join("peers.toml");
     let peers = fs::read_to_string(&file).unwrap();
     let peers = format!("{peers}\n[peers.python]\nkey = \"{id}\"\nroles = [\"viewer\"]\n");

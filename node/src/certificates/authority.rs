@@ -24,7 +24,7 @@ use crate::{
 /// react if the renewal fails.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(90 * DAY);
 
-/// Validity of the certificates of administrators and other clients, which are not renewed automatically. The file of peers, not the
+/// Validity of the certificates of administrators and other clients, which are not renewed automatically. The file of roles, not the
 /// certificate, decides what a client may do, so that a long validity gives no rights to a client that has lost its roles.
 pub const CLIENT_VALIDITY: Duration = Duration::from_secs(5 * 365 * DAY);
 

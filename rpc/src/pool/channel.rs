@@ -40,7 +40,7 @@ use crate::{
 /// [`MAX_ADDRESSES`](super::MAX_ADDRESSES). Each call uses the less busy of two connections that are chosen at random. The name is looked
 /// up again every 30 seconds and after a connection has ended.
 ///
-/// When streams take seven eighths of the calls that the server allows on a connection, the pool opens a further one: up to 256 for an
+/// When streaming calls take seven eighths of the calls that the server allows on a connection, the pool opens a further one: up to 256 for an
 /// address, or as many as 16,384 calls need. Each has a [`Session`](crate::peers::Session) of its own. A channel that offers services
 /// keeps to one connection.
 ///

@@ -1,10 +1,10 @@
-//! [`PeersError`]: the mistakes in a file of peers.
+//! [`PeersError`]: the mistakes in a file of roles.
 
 use std::{error::Error, fmt};
 
 use blixard_rpc::status::OneLine;
 
-/// All mistakes in a file of peers, one per line. Each line contains the position, the invalid value and the allowed
+/// All mistakes in a file of roles, one per line. Each line contains the position, the invalid value and the allowed
 /// values.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeersError(pub(super) Vec<String>);

@@ -32,7 +32,7 @@ impl Role {
         }
     }
 
-    /// Returns the name of the role, as written in the file of peers.
+    /// Returns the name of the role, as written in the file of roles.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -84,7 +84,7 @@ impl Rules {
         known: Option<(String, String)>,
     ) -> Status {
         let line = self.denials[usize::from(known.is_some())].permit();
-        // The file of peers contains keys. A peer with a certificate is displayed by the name in the certificate.
+        // The file of roles contains keys. A peer with a certificate is displayed by the name in the certificate.
         let key = peer.certificate().and_then(|_| KeyId::of(peer).next());
         let key = key.map(|key| key.to_string());
         let Some((name, roles)) = known else {
@@ -213,7 +213,7 @@ mod tests {
             &["memory has not proved its identity"],
             &["memory"],
         );
-        // The key has the form that the file of peers needs.
+        // The key has the form that the file of roles needs.
         let ecdsa = Certificate::new("", vec!["node-1".into()], None);
         let id = format!("sha256:{}", "09".repeat(32));
         check(
