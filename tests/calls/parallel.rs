@@ -13,7 +13,7 @@ use blixard_rpc::{
     Result, Status, Streaming, connect, iroh_service, serve, transport::grpc::GrpcServer,
 };
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -33,6 +33,8 @@ trait Work {
         self.meet(2, padding).await
     }
     async fn meet_in_response(&self) -> Result<Streaming<u32>>;
+    /// Returns items of these sizes, and is busy before the end of the stream.
+    async fn meet_after_items(&self, sizes: Vec<usize>) -> Result<Streaming<Bytes>>;
     #[rpc(oneway)]
     async fn post(&self, number: usize);
     /// Returns at once, and leaves the work to a new task.
@@ -75,7 +77,17 @@ impl Work for Worker {
     async fn meet_in_response(&self) -> Result<Streaming<u32>> {
         let worker = self.clone();
         let item = async move { worker.meet_after_waiting(Bytes::new()).await.map(|()| 1) };
-        Ok(Streaming::new(futures_util::stream::once(item)))
+        Ok(Streaming::new(stream::once(item)))
+    }
+
+    async fn meet_after_items(&self, sizes: Vec<usize>) -> Result<Streaming<Bytes>> {
+        let worker = self.clone();
+        let items = stream::iter(sizes).then(async |bytes| {
+            sleep(Duration::from_millis(5)).await;
+            Ok(vec![0; bytes].into())
+        });
+        let last = async move { worker.meet(2, Bytes::new()).await.map(|()| Bytes::new()) };
+        Ok(Streaming::new(items.chain(stream::once(last))))
     }
 
     async fn post_later(&self) -> Result<()> {
@@ -168,6 +180,26 @@ async fn a_handler_that_becomes_busy_after_a_wait_stops_no_timer_and_no_call() {
             };
             tokio::try_join!(busy, quick)
                 .unwrap_or_else(|error| panic!("{route}, {bytes:?} bytes: {error}"));
+            assert_eq!(client.take().await.unwrap().len(), 2);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_response_stream_delays_no_other_call() {
+    let (clients, _server) = clients().await;
+    for (client, route) in clients.iter().zip(["iroh", "reverse", "gRPC"]) {
+        for sizes in [&[][..], &[10], &[10_000], &[40_000], &[40_000; 2]].repeat(2) {
+            let busy = async {
+                let items = client.meet_after_items(sizes.to_vec()).await?;
+                items.try_collect::<Vec<_>>().await
+            };
+            let quick = async {
+                sleep(Duration::from_millis(100)).await;
+                client.meet(0, Bytes::new()).await
+            };
+            tokio::try_join!(busy, quick)
+                .unwrap_or_else(|error| panic!("{route}, after {sizes:?}: {error}"));
             assert_eq!(client.take().await.unwrap().len(), 2);
         }
     }

@@ -11,7 +11,7 @@ const MIN_BATCH_BYTES: usize = 16 * 1024;
 /// Returns a task to the queue of the runtime after each large batch.
 ///
 /// The task of a stream and iroh's task for the connection wake each other, so tokio runs them one after the other on the same worker. A task
-/// that wakes itself can move to an idle worker, and then encodes or decodes while iroh handles the packets. `yield_now` and an exhausted
+/// that wakes itself can move to an idle worker, and then decodes while iroh handles the packets. `yield_now` and an exhausted
 /// budget do not have this effect: no other worker can take the task until its own worker is idle.
 /// Between two processes, a stream carries 7 to 15 % more items with this step.
 #[derive(Debug, Default)]

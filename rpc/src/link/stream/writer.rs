@@ -5,7 +5,6 @@ use std::{future::poll_fn, mem, task::Poll};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::requeue::Requeue;
 use crate::{
     admission::Exceeded,
     call::{Batch, Body, Codec},
@@ -16,7 +15,7 @@ use crate::{
     },
     metadata::Metadata,
     method::Priority,
-    platform::yield_to_sockets,
+    platform::{wake_worker, yield_to_sockets},
     status::Status,
     wire::{self, FrameType, Header, RequestId, ResponseHead, StatusHead, limits},
 };
@@ -208,33 +207,36 @@ impl<S: SendHalf> CallWriter<S> {
         }
         self.is_stream = true;
         loop {
-            // Wait for one message, then take all messages that are ready with it.
-            let mut next = match poll_fn(|cx| Poll::Ready(body.poll_batch(cx))).await {
-                Poll::Ready(next) => next,
+            // Queued frames wait for the messages that are ready with them, but for no others.
+            let has_queued = self.has_queued();
+            let next = poll_fn(|cx| match body.poll_batch(cx) {
+                Poll::Pending if !has_queued => Poll::Pending,
+                next => Poll::Ready(next),
+            });
+            match next.await {
                 Poll::Pending => {
                     self.put_batch();
                     self.flush().await?;
-                    poll_fn(|cx| body.poll_batch(cx)).await
                 }
-            };
-            loop {
-                match next {
-                    None => {
-                        self.put_batch();
-                        return Ok(body.take_trailers());
-                    }
-                    Some(Err(status)) => {
-                        self.put_batch();
-                        return Err(WriteError::Status(status));
-                    }
-                    Some(Ok(messages)) => self.write_messages(messages).await?,
+                Poll::Ready(None) => {
+                    self.put_batch();
+                    return Ok(body.take_trailers());
                 }
-                match poll_fn(|cx| Poll::Ready(body.poll_batch(cx))).await {
-                    Poll::Ready(ready) => next = ready,
-                    Poll::Pending => break,
+                Poll::Ready(Some(Err(status))) => {
+                    self.put_batch();
+                    return Err(WriteError::Status(status));
                 }
+                Poll::Ready(Some(Ok(messages))) => self.write_messages(messages).await?,
+            }
+            if !self.has_queued() {
+                // The write has woken the connection, which must not wait while the next item is computed.
+                wake_worker().await;
             }
         }
+    }
+
+    fn has_queued(&self) -> bool {
+        !(self.batch.is_empty() && self.open.is_empty() && self.chunks.is_empty())
     }
 
     /// Writes messages that were ready together. A single small message stays in the batch, to be written with the messages after it.
@@ -246,8 +248,6 @@ impl<S: SendHalf> CallWriter<S> {
                 self.open.extend_from_slice(&header);
                 self.put_payload(small.clone());
                 self.flush().await?;
-                let mut requeue = Requeue::after(small.len());
-                poll_fn(|cx| requeue.poll(cx)).await;
             }
             None => {
                 for message in messages {

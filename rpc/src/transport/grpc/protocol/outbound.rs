@@ -1,7 +1,7 @@
 //! [`Outbound`]: sends the messages of a [`Body`] as an HTTP body, on clients and servers.
 
 use std::{
-    fmt,
+    fmt, mem,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::Arc,
@@ -21,6 +21,7 @@ use super::{
 use crate::size_limits::SizeLimits;
 use crate::{
     call::{Batch, Body, Compression, Method, Wish, check_size},
+    platform::has_workers,
     server::{panicked, too_many_trailers},
     status::{Result, Status},
 };
@@ -49,6 +50,8 @@ pub(crate) struct Outbound {
     message: Option<Bytes>,
     end: Option<Result<()>>,
     done: bool,
+    /// Sending the last chunk has woken the connection, which must not wait while the next item is computed.
+    wakes_worker: bool,
     sizes: SizeLimits,
 }
 
@@ -73,6 +76,7 @@ impl Outbound {
             message: None,
             end: None,
             done: false,
+            wakes_worker: false,
             sizes: SizeLimits::new(),
         }
     }
@@ -144,6 +148,10 @@ impl Outbound {
 
     /// Returns the next messages. A panic in the message stream, for example in middleware, ends only this call.
     fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
+        if mem::take(&mut self.wakes_worker) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         // The sender sets its choice while it creates a message. Messages are read one by one, so that a choice does not apply to messages
         // that were created earlier.
         let one_by_one = self.wish() != Wish::Never;
@@ -280,6 +288,7 @@ impl http_body::Body for Outbound {
             return Poll::Pending;
         }
         if !this.chunk.is_empty() {
+            this.wakes_worker = this.end.is_none() && this.body.is_stream() && has_workers();
             return Poll::Ready(Some(Ok(Frame::data(this.chunk.split().freeze()))));
         }
         Poll::Ready(match this.end.take() {
