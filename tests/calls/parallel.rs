@@ -135,7 +135,7 @@ async fn a_busy_handler_delays_no_other_call() {
                         Some(bytes) => client.meet(3, vec![0; bytes].into()).await,
                         None => {
                             client
-                                .meet_streaming(Streaming::new(futures_util::stream::once(async {
+                                .meet_streaming(Streaming::new(stream::once(async {
                                     sleep(Duration::from_millis(10)).await;
                                     Ok(1)
                                 })))
