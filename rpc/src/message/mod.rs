@@ -6,7 +6,7 @@
 //!
 //! For a method that takes or returns a value without a message, the schema contains a message that belongs to the method. Its only field
 //! has the name of the argument, or `value`. The encoding of a scalar equals that of protobuf's wrapper type. Further arguments can
-//! therefore be added later. Between nodes with the same schema, `Bytes` and `Vec<u8>` are sent without any framing of their own.
+//! therefore be added later. Between peers with the same schema, `Bytes` and `Vec<u8>` are sent without any framing of their own.
 //! Prefer `Bytes` for large payloads, which are then not copied.
 //!
 //! ```

@@ -10,7 +10,7 @@ use crate::{
     status::Result,
 };
 
-/// Creates a layer from an async function, which receives each call and the rest of the way.
+/// Creates a layer from an async function, which receives each call and the [`Next`] step.
 ///
 /// The function is called many times, so each call needs its own handle of what the function uses:
 ///
@@ -85,7 +85,7 @@ where
     }
 }
 
-/// The rest of the way of a call: further layers, and the service or the connection.
+/// The next step of a call: the remaining layers, and then the service or the connection.
 #[derive(Clone, Debug)]
 pub struct Next(pub(super) Arc<Channel>);
 
