@@ -395,12 +395,17 @@ pub(crate) fn put_frame(
 
 #[cfg(test)]
 mod tests {
-    use std::{pin::pin, task::Context, time::Duration};
+    use std::{
+        pin::{Pin, pin},
+        task::Context,
+        time::Duration,
+    };
 
     use futures_util::future::join_all;
-    use tokio::time::timeout;
+    use tokio::{runtime::Builder, time::timeout};
 
     use super::*;
+    use crate::call::BodyStream;
 
     /// Stream whose peer reads everything immediately, or nothing.
     struct Half {
@@ -450,23 +455,49 @@ mod tests {
         assert!(status.was_accepted());
     }
 
-    #[tokio::test]
-    async fn the_writer_lets_other_tasks_run_only_after_a_large_batch() {
-        for (messages, pauses) in [(10, 0), (500, 1)] {
-            let mut batch = BytesMut::new();
-            for _ in 0..messages {
-                wire::put_length(64, &mut batch);
-                batch.extend_from_slice(&[7; 64]);
-            }
+    /// Batches of these numbers of small messages, which are always ready.
+    struct Batches(Vec<usize>);
+
+    impl BodyStream for Batches {
+        fn poll_message(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<Result<Bytes, Status>>> {
+            unreachable!("the writer asks for batches")
+        }
+
+        fn poll_batch(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<Result<Batch, Status>>> {
+            Poll::Ready(self.0.pop().map(|messages| {
+                let mut batch = BytesMut::new();
+                for _ in 0..messages {
+                    wire::put_length(64, &mut batch);
+                    batch.extend_from_slice(&[7; 64]);
+                }
+                Ok(Batch::written(batch.freeze()))
+            }))
+        }
+    }
+
+    #[test]
+    fn the_writer_yields_after_each_batch_if_another_worker_can_go_on() {
+        for (workers, pauses) in [(1, 0), (2, 2)] {
+            let runtime = Builder::new_multi_thread()
+                .worker_threads(workers)
+                .enable_time()
+                .build()
+                .unwrap();
             let (half, id) = (Half { is_read: true }, RequestId([1; 16]));
             let mut writer = CallWriter::new(half, id, Codec::Postcard, Budget::detached());
-            let mut write = pin!(writer.write_messages(Batch::written(batch.freeze())));
+            let mut write = pin!(writer.write_body(Body::stream(Batches(vec![10, 500]))));
             let mut polls = 0;
             let written = poll_fn(|cx| {
                 polls += 1;
                 write.as_mut().poll(cx)
             });
-            written.await.unwrap();
+            runtime.block_on(written).unwrap();
             assert_eq!(polls, 1 + pauses);
         }
     }
