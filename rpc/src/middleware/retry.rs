@@ -20,9 +20,9 @@ use crate::{
 /// Calls with a deadline also [wait for their server](crate::CallOptions::wait_for_server), in all
 /// shapes, unless [`max_attempts`](Self::max_attempts) is set.
 ///
-/// A [pooled channel](crate::PooledChannel) already retries idempotent methods. This layer replaces these retries. Use it to change the
-/// number of attempts, the back-off or the codes, or for channels without a pool. It is a preset of
-/// [`CallPolicy`](super::CallPolicy), which can also repeat other methods.
+/// A [pooled channel](crate::PooledChannel) already retries idempotent methods. This layer replaces these retries, except
+/// for calls with a stream of requests. Use it to change the number of attempts, the back-off or the codes, or for channels
+/// without a pool. It is a preset of [`CallPolicy`](super::CallPolicy), which can also repeat other methods.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
     max_attempts: u32,
