@@ -110,7 +110,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Adds an entry that was received from a peer. The same rules apply, except that the key may begin with `grpc-`: transports and
+    /// Adds an entry whose key may begin with `grpc-`, such as `grpc-retry-pushback-ms`. All other rules apply. Transports and
     /// middleware use such entries, and newer peers may send further ones.
     ///
     /// `grpc-encoding` and `grpc-accept-encoding` are ignored. They describe one connection, and would make the next peer misread messages.

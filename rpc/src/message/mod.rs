@@ -6,8 +6,8 @@
 //!
 //! For a method that takes or returns a value without a message, the schema contains a message that belongs to the method. Its only field
 //! has the name of the argument, or `value`. The encoding of a scalar equals that of protobuf's wrapper type. Further arguments can
-//! therefore be added later. Between peers with the same schema, `Bytes` and `Vec<u8>` are sent without any framing of their own.
-//! Prefer `Bytes` for large payloads, which are then not copied.
+//! therefore be added later. Between peers with the same schema, `Bytes` and `Vec<u8>` that are a whole message are sent as they are.
+//! Prefer `Bytes` for such large payloads, which are then not copied.
 //!
 //! ```
 //! use std::{collections::HashMap, time::Duration};
@@ -62,7 +62,7 @@
 //! | `i128`, `u128` | `string` with decimal digits |
 //! | `NonZero<T>` | `T`; zero and a missing number are errors |
 //! | `String` | `string` |
-//! | `Vec<u8>`, `Bytes`, `[u8; N]` | `bytes`; `Bytes` share the buffer of a protobuf message; a length other than `N` is an error |
+//! | `Vec<u8>`, `Bytes`, `[u8; N]` | `bytes`; `Bytes` share the buffer of the received message; a length other than `N` is an error |
 //! | `usize`, `isize` | `uint64`, `int64`; a value that does not fit is an error |
 //! | `PathBuf`, `char` | `string`; a path that is not UTF-8 is an error |
 //! | `Uuid`, `IpAddr`, `SocketAddr` and their IPv4 and IPv6 types | `string`; a missing address is an error, so fields that older peers do not send need an `Option`; an IPv6 address with flow information is an error |

@@ -11,6 +11,8 @@ pub struct PoolConfig {
     pub connect_timeout: Duration,
     /// Delay between failed attempts to connect. Calls fail immediately during the delay. The default is 100 ms, doubling up to 10
     /// seconds.
+    ///
+    /// Each delay varies at random. A channel that offers services also waits before its first attempt after a lost connection.
     pub backoff: Backoff,
     /// Minimum age at which a connection counts as stable. A connection that ends earlier and has answered no call is replaced
     /// immediately up to 100 times in a row. After that, each such connection counts as a failed attempt, so that a server that closes

@@ -245,7 +245,7 @@ impl Serve {
         self
     }
 
-    /// Adds no reflection. Tools then need the `.proto` files of the services.
+    /// Adds no reflection. Tools then need the `.proto` files of the services. Clients over iroh still learn the names of the services.
     ///
     /// # Examples
     /// ```
