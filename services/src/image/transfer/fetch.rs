@@ -112,7 +112,14 @@ impl Fetch {
     pub(crate) async fn begin(&mut self) -> Result<Beginning> {
         let mut is_asked = false;
         loop {
-            let here = self.observe().await?;
+            let here = match self.observe().await {
+                // After a failed write, the store ends observations without a reason. The request in flight knows the reason.
+                Err(_) if is_asked => {
+                    is_asked = !self.step().await?;
+                    continue;
+                }
+                here => here?,
+            };
             if let Some(size_bytes) = here.validated_size() {
                 let header = 0..HEADER_BYTES.min(size_bytes);
                 if ChunkRanges::bytes(header.clone()).is_subset(&here.ranges) {
