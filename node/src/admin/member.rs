@@ -298,7 +298,8 @@ const UNDO_REPLACE: &str =
 
 fn next_step(id: &str, token: &str) -> String {
     format!(
-        "The token is a secret and works once. Its id is {id}. On the new machine:\n  {} join {token} FOLDER",
+        "The token is a secret and works once. Its id is {id}. On the new machine:\n  {} join {token} FOLDER\n\
+         Or, if the machine has the Debian package:\n  blixard node install --join {token}",
         program()
     )
 }
