@@ -4,7 +4,7 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use blixard_harness::{folder::Folder, net::soon, secrets::Secrets};
 use blixard_rpc::{
-    ConnectClient, Context, Reach, connect, serve,
+    ConnectClient, Context, Group, Reach, connect, serve,
     setup::load_or_create_key,
     transport::{
         grpc::{ClientTls, GrpcServer, ServerTls},
@@ -54,6 +54,22 @@ async fn servers_see_the_key_of_their_caller() {
             .unwrap_err()
             .was_accepted()
     );
+}
+
+#[tokio::test]
+async fn a_parsed_ticket_keeps_its_addresses() {
+    let server = on_loopback().spawn().await.unwrap();
+    let peer: IrohPeer = server.ticket().parse().unwrap();
+    assert_eq!(peer.to_string(), server.id().to_string());
+
+    // Without a lookup, only the addresses lead to the server.
+    let other = on_loopback().spawn().await.unwrap();
+    caller(other.connect(&peer).await.unwrap()).await;
+    caller(connect(&peer).reach(Reach::Direct).await.unwrap()).await;
+    let group = Group::connect([&peer]).reach(Reach::Direct).await.unwrap();
+    let next: IrohPeer = other.ticket().parse().unwrap();
+    group.set([next]).unwrap();
+    caller(group.members().remove(0).1).await;
 }
 
 #[tokio::test]

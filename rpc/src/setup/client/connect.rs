@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
     group::Group,
-    settings::{Address, Fallback, Ready, Settings, split, trimmed},
+    settings::{Address, Fallback, Ready, Settings, split, text_of, trimmed},
 };
 #[cfg(feature = "iroh")]
 use super::{
@@ -46,6 +46,7 @@ use crate::{
 /// |---|---|---|
 /// | a ticket, `endpoint..` | iroh, to the addresses and the relay in the ticket | `iroh` |
 /// | a key, 64 hexadecimal digits | iroh, after a lookup at the public service of n0 | `iroh` |
+/// | an `IrohPeer` | iroh, like its ticket, or like its key if it has no addresses | `iroh` |
 /// | `http://host:port`, `unix:path` | gRPC | `grpc` |
 /// | `local:name` | gRPC over a [local socket](crate::guide::local) | `grpc` |
 /// | any name, with [`child` or `stream`](Connecting) | gRPC to a child process, or over a byte stream | `grpc` |
@@ -153,7 +154,7 @@ impl Group {
     /// # Ok(()) }
     /// ```
     pub fn connect(targets: impl IntoIterator<Item: fmt::Display>) -> Connecting<Self> {
-        let targets = targets.into_iter().map(|it| it.to_string()).collect();
+        let targets = targets.into_iter().map(|it| text_of(&it)).collect();
         Connecting {
             settings: Settings {
                 targets,

@@ -396,9 +396,14 @@ pub(super) fn split(target: &dyn fmt::Display) -> Vec<String> {
     targets.map(|it| trimmed(&it)).collect()
 }
 
+/// Returns the text of a target. The flag makes an `IrohPeer` write its addresses, and not only its key.
+pub(super) fn text_of(target: &dyn fmt::Display) -> String {
+    format!("{target:-}")
+}
+
 pub(super) fn trimmed(target: &dyn fmt::Display) -> String {
     let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
-    target.to_string().trim_matches(is_padding).to_owned()
+    text_of(target).trim_matches(is_padding).to_owned()
 }
 
 #[cfg(feature = "grpc")]

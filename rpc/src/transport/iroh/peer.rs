@@ -81,6 +81,10 @@ impl fmt::Debug for IrohPeer {
 
 impl fmt::Display for IrohPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // `connect` takes any `Display`, and asks for the addresses with this flag. No type of `std` uses the flag.
+        if f.sign_minus() && !self.0.addrs.is_empty() {
+            return f.write_str(&self.ticket());
+        }
         self.0.id.fmt(f)
     }
 }
