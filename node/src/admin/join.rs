@@ -222,7 +222,10 @@ impl Keys {
         if !folder.exists() {
             if !is_unused(parent)? {
                 let parent = parent.display();
-                return Err(format!("{parent} is not empty: choose a new folder").into());
+                return Err(format!(
+                    "{parent} is not empty: if you have joined with this folder before, go on using it; otherwise choose a new folder"
+                )
+                .into());
             }
             // The folder appears with both keys or not at all.
             let draft = parent.join("joining.tmp");
