@@ -41,9 +41,10 @@ fn check(config: &NodeConfig) -> Result<(), String> {
             ));
         }
     }
-    if let Some(path) = &config.runner.iroh.secret_key_file
-        && config.needs_iroh()
-    {
+    if config.needs_iroh() {
+        let path = config.runner.iroh.secret_key_file.as_ref().ok_or(
+            "iroh.secret_key_file is missing: the node would get a new key at each start, which the other members refuse",
+        )?;
         // Read first, because the builder would create a missing key.
         let secret = read("iroh.secret_key_file", path)?;
         let key = String::from_utf8_lossy(&secret).trim().parse::<SecretKey>();

@@ -61,6 +61,10 @@ fn mistakes_are_reported_with_file_key_and_cause() {
             ["iroh.secret_key_file", "1/missing"],
         ),
         (
+            with("secret_key_file", "# secret_key_file"),
+            ["iroh.secret_key_file is missing", "new key"],
+        ),
+        (
             with("peers.toml", "missing.toml"),
             ["node.access", "missing.toml"],
         ),
