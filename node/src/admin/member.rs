@@ -121,7 +121,7 @@ pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
             ..NewToken::default()
         };
         let text = create_token(folder, cluster, token).await?;
-        Ok(next_step(&token_id(&text)?, &text))
+        Ok(next_step(&token_id(&text)?, &text, PeerRole::Node))
     })
     .await
 }
@@ -145,13 +145,14 @@ pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
 ///
 /// Returns an error if the id belongs to a node.
 pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
+    let role = token.role;
     let admin = Admin::current(folder).await?;
     let text = create_token(folder, &admin.cluster().await?, token).await?;
     output::print(
         &text,
         Some(json!({ "token": text, "id": token_id(&text)? })),
     );
-    eprintln!("\n{}", next_step(&token_id(&text)?, "TOKEN"));
+    eprintln!("\n{}", next_step(&token_id(&text)?, "TOKEN", role));
     admin.close().await;
     Ok(())
 }
@@ -296,12 +297,18 @@ pub(super) async fn lost_with(admin: &Admin, id: u64, is_running: bool) -> Strin
 const UNDO_REPLACE: &str =
     "\nif the old data folder still exists, start the node with it, and repeat this command";
 
-fn next_step(id: &str, token: &str) -> String {
-    format!(
-        "The token is a secret and works once. Its id is {id}. On the new machine:\n  {} join {token} FOLDER\n\
-         Or, if the machine has the Debian package:\n  blixard node install --join {token}",
+fn next_step(id: &str, token: &str, role: PeerRole) -> String {
+    let mut text = format!(
+        "The token is a secret and works once. Its id is {id}. On the new machine:\n  {} join {token} FOLDER",
         program()
-    )
+    );
+    // `node install` would use up the token of a client.
+    if role == PeerRole::Node {
+        text += &format!(
+            "\nOr, if the machine has the Debian package:\n  blixard node install --join {token}"
+        );
+    }
+    text
 }
 
 /// Changes the cluster, and updates the list of members in the folder.
