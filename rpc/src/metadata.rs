@@ -30,6 +30,8 @@ pub const RESERVED_KEYS: [&str; 10] = [
 /// values are printable ASCII text. Keys that begin with `grpc-` and the [`RESERVED_KEYS`] are reserved for transports. These are the rules
 /// of [gRPC over HTTP/2](https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md), so that every transport carries metadata
 /// unchanged.
+///
+/// `Debug` hides the values of `authorization`, `proxy-authorization`, `cookie` and `set-cookie`. It shows secrets under all other keys.
 #[derive(Clone, Default)]
 pub struct Metadata {
     /// Boxed to keep the field small: most calls have no entries, and each request and response is moved several times.
@@ -231,11 +233,25 @@ impl Eq for Metadata {}
 
 impl fmt::Debug for Metadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map()
-            .entries(self.entries().iter().map(|(key, value)| (key, value)))
-            .finish()
+        let mut map = f.debug_map();
+        for (key, value) in self.entries() {
+            if CREDENTIAL_KEYS.contains(&key.as_ref()) {
+                map.entry(key, &format_args!("[REDACTED]"));
+            } else {
+                map.entry(key, value);
+            }
+        }
+        map.finish()
     }
 }
+
+/// Keys under which HTTP carries credentials. `Debug` hides their values, because programs log requests and statuses with it.
+const CREDENTIAL_KEYS: [&str; 4] = [
+    "authorization",
+    "cookie",
+    "proxy-authorization",
+    "set-cookie",
+];
 
 /// Reason why metadata cannot carry an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -346,6 +362,20 @@ mod tests {
         metadata.insert("b", "4").unwrap();
         assert_eq!(metadata.get_all("b").collect::<Vec<_>>(), ["4"]);
         assert_eq!(metadata.size_bytes(), 2 * (1 + 1 + ENTRY_OVERHEAD_BYTES));
+    }
+
+    #[test]
+    fn debug_hides_credentials() {
+        for key in CREDENTIAL_KEYS {
+            let mut metadata = Metadata::new();
+            metadata.append(key, "Bearer secret").unwrap();
+            metadata.append("tenant", "blue").unwrap();
+            assert_eq!(
+                format!("{metadata:?}"),
+                format!(r#"{{"{key}": [REDACTED], "tenant": b"blue"}}"#)
+            );
+            assert_eq!(metadata.get(key), Some("Bearer secret"));
+        }
     }
 
     #[test]
