@@ -173,6 +173,10 @@ async fn ask(
         match asked.await {
             Err(status) if may_differ(&status) => {
                 problems += &format!("\n  {address}: {status}");
+                if status.code() == Code::PermissionDenied {
+                    problems +=
+                        " (a token has no role after it was revoked or its issuer was removed)";
+                }
             }
             answer => {
                 admitted = Some(answer);
@@ -183,7 +187,7 @@ async fn ask(
     endpoint.close().await;
     match admitted {
         Some(answer) => Ok(answer),
-        None => Err(format!("no member of the cluster has accepted the token (a token has no role after it was revoked or its issuer was removed):{problems}").into()),
+        None => Err(format!("no member of the cluster has accepted the token:{problems}").into()),
     }
 }
 

@@ -138,6 +138,7 @@ async fn invalid_tokens_are_refused_with_the_reason() {
         unknown.contains("no member of the cluster has accepted the token"),
         "{unknown}"
     );
+    assert!(unknown.contains("after it was revoked"), "{unknown}");
     let altered = refused(&token.to_string().replace('0', "1")).await;
     assert!(
         altered.contains("not a token, or it was altered"),

@@ -477,7 +477,7 @@ impl Fetch {
         let asked = self.peers.len();
         if asked == 0 {
             return Err(Status::invalid_argument(
-                "no provider of the image is given: name a node other than this one",
+                "the image has no provider other than this node",
             ));
         }
         let all_are = |code: Code| {
