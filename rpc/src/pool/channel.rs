@@ -29,7 +29,7 @@ use crate::{
     status::{Result, Status},
 };
 
-/// A pool of connections to peers, for all services and clients. Most programs use `connect` instead, which creates a pool.
+/// A pool of connections to peers, for all services and clients. Prefer [`connect`](crate::connect), which creates a pool.
 ///
 /// # Connections
 /// The pool opens the first connection to a peer when the first call is made. Calls wait, within their deadline, for an attempt that is

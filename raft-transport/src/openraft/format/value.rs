@@ -10,7 +10,7 @@ use super::engine;
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Vote {
     term: u64,
-    /// Always present. The engine's first releases stored votes without a candidate.
+    /// Always present. Older versions of the engine stored votes without a candidate.
     candidate: Option<u64>,
     /// Whether a majority has granted the vote.
     is_committed: bool,

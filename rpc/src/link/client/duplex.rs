@@ -1,9 +1,9 @@
 //! [`Duplex`]: the part of a calling side that exists only if the peer calls too.
 //!
 //! # Nested calls at the limit
-//! A handler may call its caller, whose handler calls back. If outer calls hold all places, the
-//! inner calls would wait for them for ever. Calls that are known to come from a handler therefore
-//! have [`NESTED_CALLS`] further places. That does not cover deeper chains, or handlers that hide
+//! A handler may call its caller, whose handler calls back. If the outer calls have reached the limit,
+//! the inner calls would wait for them for ever. Up to [`NESTED_CALLS`] calls that are known to come from a
+//! handler can therefore run above the limit. That does not cover deeper chains, or handlers that hide
 //! their context. A call thus also gives up if its queue stands still for [`STALL_TIMEOUT`] while
 //! this side handles calls of the peer.
 
