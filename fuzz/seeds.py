@@ -1,13 +1,15 @@
-"""Writes the seeds of the targets that have no corpus in `corpus/`: `seeds.py FOLDER`."""
+"""Writes the seeds that are not in `corpus/`: `seeds.py FOLDER`."""
 
 import base64
 import gzip
+import hashlib
 import io
 import json
 import re
 import ssl
 import sys
 import tarfile
+import zlib
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
@@ -23,13 +25,15 @@ RELAY = b"https://relay.example.org/?a=b&token=secret"
 TICKET = b"\0" + KEY + b"\2\0" + varint(len(RELAY)) + RELAY + b"\1\0\x7f\0\0\1\7"
 MESSAGE = field(1, b"hello")
 COUNT = field(1, 2)
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
 def compressed(data: bytes) -> dict[bytes, bytes]:
     """Returns less than 256 bytes in each encoding. The frame of zstd has one raw block."""
     block = (len(data) << 3 | 1).to_bytes(3, "little") + data
     zstd = b"\x28\xb5\x2f\xfd\x20" + bytes([len(data)]) + block
-    return {b"identity": data, b"gzip": gzip.compress(data, mtime=0), b"zstd": zstd}
+    packed = {b"gzip": gzip.compress(data, mtime=0), b"deflate": zlib.compress(data), b"zstd": zstd}
+    return {b"identity": data, **packed}
 
 
 def message(*fields: tuple[int, int | bytes]) -> bytes:
@@ -38,6 +42,181 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
 
 def corpus(target: str, pattern: str = "*") -> list[bytes]:
     return [it.read_bytes() for it in sorted((ROOT / "fuzz/corpus" / target).glob(pattern))]
+
+
+def sized(data: bytes) -> bytes:
+    return varint(len(data)) + data
+
+
+def ticket(content: bytes) -> bytes:
+    return b"endpoint" + base64.b32encode(content).rstrip(b"=").lower()
+
+
+def http2_frame(kind: int, flags: int, payload: bytes, stream: int = 0) -> bytes:
+    return len(payload).to_bytes(3, "big") + bytes([kind, flags, 0, 0, 0, stream]) + payload
+
+
+def cbor(value: object) -> bytes:
+    """Encodes values with fewer than 24 parts. Bytes are items that are already encoded."""
+    if isinstance(value, dict):
+        return bytes([0xA0 + len(value)]) + b"".join(cbor(k) + cbor(v) for k, v in value.items())
+    if isinstance(value, list):
+        return bytes([0x80 + len(value)]) + b"".join(map(cbor, value))
+    if isinstance(value, str):
+        return bytes([0x60 + len(value)]) + value.encode()
+    return value if isinstance(value, bytes) else bytes([value if isinstance(value, int) else 0xF6])
+
+
+def commands() -> Iterator[bytes]:
+    """Yields each variant of `support/command.rs` in CBOR, and a field that it lacks."""
+    mark, large = b"\xd9\xd9\xf7", b"\x49\1" + bytes(8)
+    for value in (
+        "Clear",
+        {"Text": "a"},
+        {"Text": b"\x7f\x61a\x61b\xff"},
+        {"Numbers": [b"\xc3" + large, b"\xc2" + large, b"\xfa\x3f\xc0\0\0", b"\xfa\x7f\xc0\0\0"]},
+        {"Numbers": [b"\x38\x63", b"\x19\1\0", b"\xf9\x3c\0", b"\xfb\x3f" + b"\xb9" * 7]},
+        {"Put": {"key": [1], "value": b"\x41a", "lease": mark + b"\xf6"}},
+        {"Put": {"key": b"\x41a", mark + cbor("later"): 0}},
+        {"Put": {"key": b"\x9f\1\xff", "later": 1}},
+        {"Set": [["b", b"\xf5"], ["a", b"\xf4"]]},
+        {"Map": {1: {"kind": "Open", "lease": mark + b"\xf6", "a": 1, "b": b"\x41\xff"}}},
+        {"Map": {1: {"kind": "Open", "a": b"\x41a"}, "2": {"kind": "Later"}}},
+        {"Json": {"a": [None, b"\xf5", "b", {}]}},
+    ):
+        yield cbor(value)
+
+
+def claims(path: str) -> Iterator[bytes]:
+    """Yields the claims of a client with other types: an id, and an id with its outline."""
+    hashed = 0x811C9DC5
+    for byte in path.encode():
+        hashed = (hashed ^ byte) * 0x01000193 % 2**32
+    # The id does not cover the names at the end.
+    outline = re.sub(rb"[\w $]*\Z", b"", corpus("outline", "Single")[0])
+    digest = hashlib.sha1(bytes(16) + outline).digest()
+    id = hashed.to_bytes(4, "big") + digest[:6] + digest[14:16]
+    yield from (b"\1" + id, b"\2" + id + outline)
+
+
+def nested() -> Iterator[tuple[bytes, bytes]]:
+    """Yields each field of `Nested` in `support/messages.rs`, in protobuf and in postcard."""
+    one, pair = field(1, 1), message((1, 1), (2, 2))
+    # The second ticket repeats its IPv6 address with a flow label and a scope.
+    ipv6 = b"\xfe\x80" + bytes(13) + b"\1\7"
+    tickets = ticket(TICKET), ticket(b"\0" + KEY + b"\1\1\1" + ipv6 + b"\1" + ipv6 + b"\2\3")
+    fields: list[list[tuple[int | bytes, bytes]]] = [
+        [(field(1, it), sized(it)) for it in commands()],
+        [(it, sized(it)) for it in tickets],
+        [(message((1, 1), (2, b"a")), b"\1\1a")],
+        [(field(1, one), b"\1\1\1")],
+        [(message((1, b"-1"), (2, b"2")), b"\1\2")],
+        [(message((1, pair), (2, pair)), b"\1\2\1\2")],
+        [(one, b"\1\1")],
+        [(one, b"\0\1"), (field(2, b"a"), b"\1\1a")],
+        [(field(1, b"\1\2"), b"\2\1\2")],
+        [(message((1, pair), (2, b"a")), b"\1\1\1a")],
+        [(message((1, one), (2, field(1, pair))), b"\1\1\1\1\2")],
+        [(field(1, b"\1\2"), b"\1\2")],
+        [(message((1, b"a"), (2, b"b"), (3, b"c")), b"\1a\1b\1c")],
+        [(b"[::1%2]:7", sized(b"[::1%2]:7"))],
+        [(field(1, b"\0\1"), b"\2\0\1")],
+        [(b"7", b"\0017")],
+    ]
+    for at, values in enumerate(fields):
+        for protobuf, postcard in values:
+            # A zero is an empty field, and a one precedes the only item.
+            yield field(at + 1, protobuf), bytes(at) + b"\1" + postcard + bytes(len(fields) - at - 1)
+
+
+def message_protobuf() -> Iterator[bytes]:
+    yield from (b"\4" + it for it, _ in nested())
+    yield from (b"\5" + it for it in commands())
+
+
+def message_postcard() -> Iterator[bytes]:
+    yield from (b"\4" + it for _, it in nested())
+
+
+def raft() -> Iterator[bytes]:
+    # The member 2 leads in the term 1, and the entry 4 is the last one.
+    framed, vote, last, id = b"\xff" * 10, b"\1\1\2\1", b"\1\1\4", bytes(range(16))
+    store, log_id = b"\0folder\0" + id, {"leader_id": 1, "index": 5}
+    infos = (
+        b"a?b?store=%b&a%%3D=%%26&?=c" % id.hex().encode(),
+        b"?key=%b&tls=%b" % ((KEY.hex().encode(),) * 2),
+        b"?iroh=%b,[::1]:7,https://example.org" % ticket(TICKET),
+    )
+    # The two type configurations differ in their nodes.
+    for kind, node, named in (
+        (0, b"\1a", {"addr": "a"}),
+        (1, b"\1a\1b", {"raft_addr": "a", "data": "b"}),
+    ):
+        members, membership = b"\1\1\2\1\2" + node, {"configs": [[2]], "nodes": {2: named}}
+        released = b"\0", b"\1\1\1a", b"\1\3\1a\1b\1\0", b"\2" + members
+        whole = cbor({"log_id": log_id, "payload": {"Membership": membership}})
+        for content in released:
+            yield bytes([kind, 0]) + vote + last + b"\2\1\5" + content + b"\1\6\0" + last + store
+        in_cbor = (b"\3" + it for it in commands())
+        for content in *released, *in_cbor, b"\4\1\5\2" + members, b"\5" + whole:
+            entries = (len(it).to_bytes(4, "big") + it for it in (b"\1\5" + content, b"\1\6\0"))
+            yield bytes([kind, 6 * kind]) + framed + vote + last * 2 + b"\1" + id + b"".join(entries)
+        stored = {"log_id": log_id, "membership": membership}
+        meta = {"last_log_id": log_id, "last_membership": stored, "snapshot_id": ""}
+        yield bytes([2 + kind]) + vote + last * 2 + members + b"\0" + store
+        yield bytes([2 + kind]) + framed + vote + b"\1" + id + cbor(meta)
+    for info in infos:
+        notes = b"\0nb\0" + field(3, last + b"\1\2" + sized(info))
+        yield from (b"\4" + vote + b"\1" + last + store + b"\1" + notes, b"\5" + info)
+    for start in vote + last + b"\0" + last, vote + last + b"\0", b"\3" + vote:
+        yield b"\4" + start + store + b"\0nb\0" + message((1, 100), (2, 1))
+
+
+def head() -> Iterator[bytes]:
+    for claim in claims("/a.B/C"):
+        yield b"\0" + message((1, b"/a.B/C"), (6, claim), (7, 1))
+    yield b"\2" + message((1, 5), (4, message((1, b"a/b"), (2, b"c"))), (8, bytes(range(32))))
+
+
+def grpc_messages() -> Iterator[bytes]:
+    for level, data in (0, MESSAGE), (9, MESSAGE), (9, Path(__file__).read_bytes()[:600]):
+        packed = zlib.compress(data, level)
+        yield b"\2\0" + (b"\1" + len(packed).to_bytes(4, "big") + packed) * 2
+
+
+def grpc_stream() -> Iterator[bytes]:
+    def headers(flags: int, *lines: bytes) -> bytes:
+        pairs = (it.split(b" ", 1) for it in lines)
+        block = b"".join(b"\0" + sized(name) + sized(value) for name, value in pairs)
+        return http2_frame(1, flags | 4, block, 1)
+
+    def data(flags: int, is_packed: bool, body: bytes) -> bytes:
+        return http2_frame(0, flags, bytes([is_packed]) + len(body).to_bytes(4, "big") + body, 1)
+
+    settings, grpc = http2_frame(4, 0, b""), b"content-type application/grpc"
+    for method in "Put", "Note":
+        path = f"/fuzz.v1.Fuzz/{method}"
+        start = b":method POST", b":scheme http", b":authority a", b":path " + path.encode(), grpc
+        for claim in claims(path):
+            more = b"blixard-schema " + base64.b64encode(claim), b"blixard-line 1"
+            call = PREFACE + settings + headers(0, *start, *more) + data(1, False, MESSAGE)
+            yield b"\0\x40login: " + call + PREFACE + settings
+    ok, done = (b":status 200", grpc), headers(1, b"grpc-status 0")
+    failed = b"grpc-status 5", b"grpc-message a%20b", b"blixard-error-type-bin AAE", b"a-bin AAE"
+    responses = [
+        headers(0, *ok, b"grpc-encoding " + name) + data(0, body != MESSAGE, body) + done
+        for name, body in compressed(MESSAGE).items()
+    ]
+    responses += [
+        headers(1, *ok, *failed),
+        headers(0, *ok, *failed) + data(0, False, MESSAGE) + headers(1, *failed),
+        headers(0, b":status 502", b"content-type text/html") + data(0, False, b"a") + done,
+        http2_frame(3, 0, b"\0\0\0\7", 1) + http2_frame(7, 0, bytes(8) + b"a"),
+        b"login: " + PREFACE,
+    ]
+    # The first chunk has only the settings, for which the client waits.
+    yield from (bytes([kind, 8]) + settings + it for kind in (1, 2, 3) for it in responses)
+    yield b"\1\x40" + http2_frame(6, 0, bytes(8)) + settings + b"text"
 
 
 def link_connection() -> Iterator[bytes]:
@@ -54,6 +233,17 @@ def link_connection() -> Iterator[bytes]:
             )
             call = frames.encode(Kind.REQUEST, id, head), *frames.encode_messages(id, [packed])
             yield b"\x40" + b"".join(call) + frames.encode(Kind.STREAM_END, id)
+    # A hello with the ids of types, and calls with claims. The one-way calls are out of order.
+    service = message((1, b"fuzz.v1.Fuzz"), (2, id))
+    hello = heads.encode_hello(0) + message((4, service), (8, bytes(8)))
+    for method in "Put", "Note":
+        lane, path = frames.encode(Kind.PING, frames.HELLO_ID, hello), f"/fuzz.v1.Fuzz/{method}"
+        for at, claim in enumerate([*claims(path), b""]):
+            order = field(7, 2 - at) if method == "Note" else b""
+            head = heads.encode_path(path) + field(6, claim) + order
+            frame = frames.encode(Kind.REQUEST, bytes([at + 1]) * 16, sized(head) + MESSAGE)
+            lane += frame[:3] + bytes([method == "Note"]) + frame[4:]
+        yield b"\x40" + lane
 
 
 def http1_connection() -> Iterator[bytes]:
@@ -89,12 +279,12 @@ def http1_connection() -> Iterator[bytes]:
 
 
 def http2_frames() -> Iterator[bytes]:
-    def frame(kind: int, flags: int, payload: bytes) -> bytes:
-        return len(payload).to_bytes(3, "big") + bytes([kind, flags, 0, 0, 0, 0]) + payload
-
+    frame = http2_frame
     yield from corpus("grpc_connection", "*-3")
-    start = b"\3PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, b"\0\6\0\0\1\0")
+    start = b"\3" + PREFACE + frame(4, 0, b"\0\6\0\0\1\0")
     yield start + frame(1, 0, b"\x41\4/a%b\0\x0a:auth") + frame(9, 4, b"ority\x82\x61\x5f")
+    yield start + frame(1, 4, b"\x41\7a:1,b:2") * 3
+    yield start + frame(1, 4, b"\x41\3a:1") * 2 + frame(1, 4, b"\x41\7a:1,b:2")
     yield start + frame(6, 1, bytes.fromhex("0b7ba2f08b9bfe54")) + frame(7, 0, bytes(300))
 
 
@@ -111,7 +301,9 @@ def transcode() -> Iterator[bytes]:
         {"value": {"a": [1.5, None, True, "b", {}]}, "wrapped": "1"},
     ):
         yield b"\1" + json.dumps(value).encode()
-    for number in range(1, 27):
+    yield b'\4{"serde": {"a": [1, -2, 0.1, null, true, "b"]}, "serdes": [{"@cbor": "+X4A"}, 1e30]}'
+    yield from (b"\4" + field(27, field(1, it)) for it in commands())
+    for number in range(1, 29):
         yield b"\2" + field(number, 5)
         yield b"\0" + field(number, message((1, 1), (2, 5)))
     yield b"\0" + field(19, message((1, b"type.googleapis.com/fuzz.v1.All"), (2, field(1, 1))))
@@ -167,13 +359,15 @@ def text() -> Iterator[bytes]:
     yield from (b"1.5", b"500ms", b"1d 2h 3m", b"PT1H", b"16 MiB", "“1s”".encode("utf-16"))
     yield from (b"http://[::1]:7/", b"dns:///example.org:443", b"unix:///run/a.sock", RELAY)
     yield from (KEY.hex().encode(), b"sha256:" + KEY.hex().encode())
-    yield b"endpoint" + base64.b32encode(TICKET).rstrip(b"=").lower()
+    yield from (ticket(TICKET), b"local:name", b"local:///run/a.sock", b"ssh -T 'a b' \"./c\" d\\ e")
+    yield from (b"https://user:a%40b@example.org:7/?token=c#d", b"user:secret@example.org:7")
     yield b"http://user:secret@proxy.example.org:3128\n.example.com,192.0.2.0/24\nexample.org"
     yield b"00-" + b"1a" * 16 + b"-" + b"2b" * 8 + b"-01"
     yield from (b"a.v1.B,c.D,+", b"1=192.0.2.1\n2=[::1]\n3=localhost", b"node-1=example.org,::1")
     yield from (b"a.img\nb.img", b"a,b\nb=c\na", b"-max-time=1\n-other\n--\n-key")
     yield from (b"unix:/a,b", b"unix:/a, http://[::1]:7\ndns:example.org")
     yield from (b"HTTP/1.1 200 OK\r\nVia: a\r\n\r\nrest", b"\nHTTP/1.0  407\nno header\n\n")
+    yield b"HTTP/1.1 100\r\n\r\nHTTP/1.1 103 Early Hints\na: b\n\nHTTP/1.1 200\n\nrest"
 
 
 def config() -> Iterator[bytes]:
@@ -234,6 +428,12 @@ def python_client() -> Iterator[bytes]:
 
 if __name__ == "__main__":
     for seeds in (
+        message_protobuf,
+        message_postcard,
+        raft,
+        head,
+        grpc_messages,
+        grpc_stream,
         link_connection,
         http1_connection,
         http2_frames,

@@ -1,5 +1,5 @@
 //! Checks the code that reads HTTP/2 before `h2` does. The first byte is the size of the chunks, on
-//! which no result may depend.
+//! which only the rewriting for a remote client may depend.
 
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
@@ -46,6 +46,15 @@ fn check(data: &[u8]) {
         assert_eq!(rewritten.len(), rest.len());
         let seen = scan(rest, chunk_bytes);
         assert_eq!(scan(&rewritten, chunk_bytes), seen);
+        let remote = read(PathAuthority::new(chunks, false));
+        assert_eq!(remote.len(), rest.len());
+        assert!(
+            remote
+                .iter()
+                .zip(rest)
+                .all(|(new, old)| new == old || *new == b'-')
+        );
+        assert_eq!(scan(&remote, chunk_bytes), seen);
         let delayed = read(DelayedPingAck::new(chunks, &Arc::new(true.into())));
         assert_eq!(scan(&delayed, chunk_bytes), seen);
         (seen, rewritten, delayed)

@@ -19,6 +19,7 @@ mod included {
     pub mod source;
     pub mod span;
     pub mod types;
+    pub mod way;
 }
 
 use included::*;

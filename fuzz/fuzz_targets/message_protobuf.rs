@@ -1,3 +1,9 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| blixard_fuzz::checks::message_protobuf(data));
+#[path = "support/messages.rs"]
+mod messages;
+
+use blixard_fuzz::checks::message_protobuf;
+use blixard_rpc::codec::Codec;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| messages::check(Codec::Protobuf, data, message_protobuf));

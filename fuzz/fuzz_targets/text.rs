@@ -55,7 +55,7 @@ use blixard_rpc::{
     duration,
     observe::TraceContext,
     setup::Group,
-    status::OneLine,
+    status::{OneLine, without_secrets},
     transport::{
         grpc::GrpcPeer,
         iroh::{IrohPeer, parse_relay},
@@ -82,6 +82,9 @@ fn addresses(text: &str) {
     round_trip::<GrpcPeer>(text);
     round_trip::<KeyId>(text);
     let _ = (address::Address::parse(text), address::parse_key(text));
+    // The child would start only with a connection.
+    let _ = address::Address::child(text);
+    assert!(!without_secrets(&format!("http://user:\0{text}@host")).contains('\0'));
     if let Ok(peer) = text.parse::<IrohPeer>() {
         let back: IrohPeer = peer.ticket().parse().unwrap();
         assert_eq!(back.id(), peer.id());
@@ -167,26 +170,35 @@ fn long_flags(text: &str) {
     }
 }
 
-/// Reads a response to `CONNECT`. A head that httparse accepts must end at the same byte.
+/// Reads a response to `CONNECT`. A final head that httparse accepts must end at the same byte.
 fn proxy_response(data: &[u8]) {
     let mut rest = data;
     let status = ready(tunnel::status(&mut rest));
+    let (mut start, limit) = (0, data.len().min(tunnel::MAX_HEAD_BYTES));
     let mut headers = vec![httparse::EMPTY_HEADER; data.len() / 2];
-    let mut response = httparse::Response::new(&mut headers);
-    let expected = httparse::ParserConfig::default()
-        .allow_multiple_spaces_in_response_status_delimiters(true)
-        .ignore_invalid_headers_in_responses(true)
-        .parse_response(
-            &mut response,
-            &data[..data.len().min(tunnel::MAX_HEAD_BYTES)],
-        );
-    match expected {
-        Ok(httparse::Status::Complete(end)) => {
-            assert_eq!((status.ok(), rest), (response.code, &data[end..]));
+    loop {
+        let mut response = httparse::Response::new(&mut headers);
+        let expected = httparse::ParserConfig::default()
+            .allow_multiple_spaces_in_response_status_delimiters(true)
+            .ignore_invalid_headers_in_responses(true)
+            .parse_response(&mut response, &data[start..limit]);
+        let is_interim = matches!(response.code, Some(100 | 102..200));
+        match expected {
+            Ok(httparse::Status::Complete(length)) if is_interim => {
+                start += length;
+                continue;
+            }
+            Ok(httparse::Status::Complete(length)) => {
+                assert_eq!(
+                    (status.ok(), rest),
+                    (response.code, &data[start + length..])
+                );
+            }
+            Ok(httparse::Status::Partial) => assert!(status.is_err()),
+            // The tunnel does not check the headers.
+            Err(_) => assert!(is_interim || status.is_err() || status.ok() == response.code),
         }
-        Ok(httparse::Status::Partial) => assert!(status.is_err()),
-        // The tunnel does not check the headers.
-        Err(_) => assert!(status.is_err() || status.ok() == response.code),
+        return;
     }
 }
 

@@ -21,7 +21,8 @@ fn check(data: &[u8]) {
     let [options, input @ ..] = data else { return };
     let transcoder = Transcoder::new(ALL.clone())
         .ignore_unknown(options & 1 != 0)
-        .emit_defaults(options & 2 != 0);
+        .emit_defaults(options & 2 != 0)
+        .expand_cbor(options & 4 != 0);
     if let Ok(json) = transcoder.to_json(Bytes::copy_from_slice(input)) {
         serde_json::from_str::<serde::de::IgnoredAny>(&json).expect("the output is JSON");
     }
