@@ -27,7 +27,7 @@ use postcard::take_from_bytes;
 use super::{
     codec::malformed,
     format::{
-        Decode, Encode, Part,
+        Decode, Encode, Part, check_members,
         entry::{self, Encoding, put},
     },
     store_id::StoreId,
@@ -310,6 +310,7 @@ pub(super) fn read_snapshot<C: RaftTypeConfig>(
     let ((Part(vote), store), rest) =
         take_from_bytes::<(_, Option<[u8; 16]>)>(bytes).map_err(malformed)?;
     let meta = read_stored(rest).map_err(|cause| unreadable(&cause))?;
+    check_members::<C>(&meta).map_err(|cause| unreadable(&cause))?;
     Ok(WithStore {
         message: (vote, meta),
         store: store.map(StoreId::from),

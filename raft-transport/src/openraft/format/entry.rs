@@ -32,7 +32,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     engine,
-    part::{EntryPart, Part},
+    part::{EntryPart, Part, check_members},
 };
 
 /// Encoding of the application's values.
@@ -162,6 +162,7 @@ pub(crate) fn read<C: RaftTypeConfig>(bytes: &[u8]) -> Result<C::Entry, String> 
         [BLANK | MEMBERS, ..] => exactly::<EntryPart<C, C::Entry>>(bytes)?.0,
         _ => return Err("it has the format of a later release".to_owned()),
     };
+    check_members::<C>(&entry)?;
     Some(entry)
         .filter(|it| it.log_id() == log_id)
         .ok_or_else(|| "its type reads another log id".to_owned())

@@ -14,7 +14,7 @@ mod value;
 mod tests;
 
 pub(super) use message::{Decode, Encode};
-pub(super) use part::Part;
+pub(super) use part::{Part, check_members};
 
 /// Encodes an entry with a membership.
 pub(super) fn encode_membership(

@@ -36,7 +36,7 @@ enum Payload<D> {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Members {
+pub(super) struct Members {
     /// One set of voters, or two while the membership changes.
     voters: Vec<BTreeSet<u64>>,
     /// Text of each member, including those that do not vote. [`MemberInfo`](crate::openraft::MemberInfo) defines its content.

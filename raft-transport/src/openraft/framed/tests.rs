@@ -98,6 +98,31 @@ fn an_unreadable_entry_that_a_snapshot_contains_is_skipped() {
 }
 
 #[test]
+fn a_voter_without_a_node_is_refused_in_the_formats_of_serde() {
+    type C = With<String>;
+    let log_id = engine::LogId::new_term_index(1, 5);
+    // openraft's constructor would refuse these members.
+    let members: engine::Membership = postcard::from_bytes(&[1, 1, 2, 0]).unwrap();
+    let whole: engine::Entry<Command<String>> = RaftEntry::new_membership(log_id, members.clone());
+    for (kind, encoding) in [(4_u8, Encoding::Postcard), (5, Encoding::Cbor)] {
+        let mut bytes = postcard::to_stdvec(&(Part(&log_id), kind)).unwrap();
+        entry::write_value(&whole, encoding, usize::MAX, &mut bytes).unwrap();
+        let cause = entry::read::<C>(&bytes).unwrap_err();
+        assert!(cause.contains("not found"), "{cause}");
+    }
+
+    let meta = engine::SnapshotMeta {
+        last_membership: engine::StoredMembership::new(Some(log_id), members),
+        ..Default::default()
+    };
+    let (mut bytes, vote) = (FRAMED.to_vec(), engine::Vote::new_committed(1, 2));
+    put(&(Part(&vote), None::<[u8; 16]>), &mut bytes).unwrap();
+    write_stored(&meta, &mut bytes).unwrap();
+    let status = read_snapshot::<C>(&bytes).unwrap_err();
+    assert!(status.message().contains("not found"), "{status}");
+}
+
+#[test]
 fn parts_fit_the_limit_and_follow_each_other() {
     let commands = [
         700 << 10,
