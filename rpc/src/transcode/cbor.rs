@@ -2,7 +2,7 @@
 //!
 //! A value that JSON would change, such as NaN or a map with structs as keys, is written as `{"@cbor": "BASE64"}`.
 
-use std::fmt;
+use std::{collections::HashSet, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use prost::Message as _;
@@ -97,7 +97,7 @@ impl<'de> Visitor<'de> for Entries {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let entries: Self::Value =
             std::iter::from_fn(|| map.next_entry().transpose()).collect::<Result<_, _>>()?;
-        let mut names = std::collections::HashSet::new();
+        let mut names = HashSet::new();
         if let Some((name, _)) = entries.iter().find(|it| !names.insert(&it.0)) {
             return Err(Error::custom(format!("'{name}' is given twice")));
         }
@@ -169,12 +169,18 @@ impl<'de> Visitor<'de> for ItemVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Item, A::Error> {
-        let mut entries = Vec::new();
-        while let Some(entry) = map.next_entry()? {
-            match &entry {
-                (Item::Text(key), _) if key != "@cbor" => {}
-                (Item::Bool(_) | Item::Unsigned(_) | Item::Signed(_), _) => {}
+        let (mut entries, mut names) = (Vec::new(), HashSet::new());
+        while let Some(entry) = map.next_entry::<Item, Item>()? {
+            let name = match &entry.0 {
+                Item::Text(key) if key != "@cbor" => key.clone(),
+                Item::Bool(key) => key.to_string(),
+                Item::Unsigned(key) => key.to_string(),
+                Item::Signed(key) => key.to_string(),
                 _ => return Err(Error::custom(NO_JSON)),
+            };
+            // In JSON, the number 1 and the text "1" are the same key.
+            if !names.insert(name) {
+                return Err(Error::custom(NO_JSON));
             }
             entries.push(entry);
         }

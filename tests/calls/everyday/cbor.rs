@@ -254,6 +254,8 @@ fn tools_see_json() {
         r#"{"b":[-1,0.1,"ä",true],"a":340282366920938463463374607431768211455}"#,
         r#"{"@cbor":"+X4A"}"#,
         r#"{"@cbor":"2dn39g=="}"#,
+        // A map with the keys 1 and "1".
+        r#"{"@cbor":"ogEAYTEB"}"#,
     ] {
         let json = format!(r#"{{"job":{value}}}"#);
         assert_eq!(
