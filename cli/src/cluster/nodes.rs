@@ -210,10 +210,12 @@ impl Nodes {
         });
         let (up, down) = tokio::join!(up, join_all(down));
         let (mut found, mut errors, mut silent) = (Vec::new(), Vec::new(), Vec::new());
+        let mut without_service = Vec::new();
         for (id, answer) in up.into_iter().chain(down) {
             match answer {
                 Ok(answer) => found.push((id, answer)),
-                Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {}
+                Err(status) if status.code() == Code::NotFound => {}
+                Err(status) if status.code() == Code::Unimplemented => without_service.push(id),
                 Err(status) => {
                     silent.push(id);
                     errors.push(of_node(id, status));
@@ -234,6 +236,7 @@ impl Nodes {
         Ok(Answers {
             found,
             silent,
+            without_service,
             missing: errors.first().map(|it| it.exit),
         })
     }
@@ -244,6 +247,8 @@ pub(super) struct Answers<T> {
     pub(super) found: Vec<(u64, T)>,
     /// Nodes whose answer is missing.
     pub(super) silent: Vec<u64>,
+    /// Nodes that do not run the service, for example because one of its files is damaged.
+    pub(super) without_service: Vec<u64>,
     missing: Option<Exit>,
 }
 
@@ -252,6 +257,7 @@ impl<T> Answers<T> {
         Self {
             found: Vec::new(),
             silent: Vec::new(),
+            without_service: Vec::new(),
             missing: Some(exit),
         }
     }

@@ -79,6 +79,9 @@ async fn guests_and_images_are_neither_doubled_nor_given_up_in_silence() {
     site.ok("blixard vm edit old --add-disk later.raw && blixard vm start old")
         .await;
     let new = site.machine("new", 1, 8).await;
+    site.restart(1, "echo damaged >data/machines.redb").await;
+    site.until("! blixard vm stop old 2>said && grep 'node 1, which runs without' said")
+        .await;
     site.restart(
         1,
         "tar -xOf ../../b.tar nodes/1/machines.redb >data/machines.redb",

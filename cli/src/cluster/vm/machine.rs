@@ -68,6 +68,11 @@ impl Name {
                 ));
             }
             owners = self.owners(nodes).await?;
+            if owners.found.is_empty() && owners.without_service.contains(node) {
+                return Err(Error::failed(format!(
+                    "{name} is on node {node}, which runs without its machines: see `blixard node status`"
+                )));
+            }
         }
         let (node, vm) = owners.only("vm", &self.name)?;
         Ok(Machine::new(nodes, node, vm))
