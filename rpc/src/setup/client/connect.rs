@@ -63,7 +63,7 @@ use crate::{
 ///
 /// # Errors
 /// The future returns `INVALID_ARGUMENT` if the target is malformed or needs another feature, and `UNAVAILABLE` with the reason if the
-/// server cannot be reached.
+/// server cannot be reached. If the server refuses the client, as for a revoked key, either the future or the calls return that error.
 ///
 /// # Examples
 /// ```
