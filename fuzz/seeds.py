@@ -126,7 +126,10 @@ def nested() -> Iterator[tuple[bytes, bytes]]:
     for at, values in enumerate(fields):
         for protobuf, postcard in values:
             # A zero is an empty field, and a one precedes the only item.
-            yield field(at + 1, protobuf), bytes(at) + b"\1" + postcard + bytes(len(fields) - at - 1)
+            yield (
+                field(at + 1, protobuf),
+                bytes(at) + b"\1" + postcard + bytes(len(fields) - at - 1),
+            )
 
 
 def message_protobuf() -> Iterator[bytes]:
@@ -160,7 +163,9 @@ def raft() -> Iterator[bytes]:
         in_cbor = (b"\3" + it for it in commands())
         for content in *released, *in_cbor, b"\4\1\5\2" + members, b"\5" + whole:
             entries = (len(it).to_bytes(4, "big") + it for it in (b"\1\5" + content, b"\1\6\0"))
-            yield bytes([kind, 6 * kind]) + framed + vote + last * 2 + b"\1" + id + b"".join(entries)
+            yield (
+                bytes([kind, 6 * kind]) + framed + vote + last * 2 + b"\1" + id + b"".join(entries)
+            )
         stored = {"log_id": log_id, "membership": membership}
         meta = {"last_log_id": log_id, "last_membership": stored, "snapshot_id": ""}
         yield bytes([2 + kind]) + vote + last * 2 + members + b"\0" + store
@@ -359,7 +364,12 @@ def text() -> Iterator[bytes]:
     yield from (b"1.5", b"500ms", b"1d 2h 3m", b"PT1H", b"16 MiB", "“1s”".encode("utf-16"))
     yield from (b"http://[::1]:7/", b"dns:///example.org:443", b"unix:///run/a.sock", RELAY)
     yield from (KEY.hex().encode(), b"sha256:" + KEY.hex().encode())
-    yield from (ticket(TICKET), b"local:name", b"local:///run/a.sock", b"ssh -T 'a b' \"./c\" d\\ e")
+    yield from (
+        ticket(TICKET),
+        b"local:name",
+        b"local:///run/a.sock",
+        b"ssh -T 'a b' \"./c\" d\\ e",
+    )
     yield from (b"https://user:a%40b@example.org:7/?token=c#d", b"user:secret@example.org:7")
     yield b"http://user:secret@proxy.example.org:3128\n.example.com,192.0.2.0/24\nexample.org"
     yield b"00-" + b"1a" * 16 + b"-" + b"2b" * 8 + b"-01"
