@@ -25,6 +25,9 @@ pub(super) struct Observed {
     pub(super) roster: OnceLock<Source<Bytes>>,
 }
 
+// The released `OpenRaft` contains this type, and was unwind safe. The callbacks are set once, and only read.
+impl std::panic::RefUnwindSafe for Observed {}
+
 type Source<T> = Box<dyn Fn() -> T + Send + Sync>;
 
 impl Observed {
