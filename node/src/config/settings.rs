@@ -118,7 +118,8 @@ pub struct VmSettings {
     pub binary: PathBuf,
     /// Folder with the kernels and disks of the machines.
     pub images: PathBuf,
-    /// Maximum total memory of running machines. By default, nearly all memory of the node.
+    /// Maximum total memory of running machines. By default, the node keeps one eighth of its memory free for the system, but at most
+    /// 1 GiB.
     pub memory_bytes: Option<u64>,
 }
 
