@@ -23,7 +23,8 @@ use crate::proto::{
     outline::Nature,
 };
 
-/// Sends any serde type as JSON text, which every language can read. In the `.proto` file, the value is a `string`.
+/// Sends any serde type as JSON text, which every language can read. Prefer [`#[message]`](macro@crate::message) for your own types. In
+/// the `.proto` file, the value is a `string`.
 ///
 /// The wrapper can be an argument, a result, the item of a stream, or a field. The attributes of serde determine which versions of `T` are
 /// compatible. A missing field is read as `null`. A value that JSON would change fails its call: NaN, an infinity, and a `Some`
@@ -35,7 +36,8 @@ use crate::proto::{
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Json<T>(pub T);
 
-/// Sends a serde type in postcard, a compact format for Rust peers. In the `.proto` file, the value has the type `bytes`.
+/// Sends a serde type in postcard, a compact format for Rust peers. Prefer [`#[message]`](macro@crate::message), or `#[convert(serde)]`
+/// for a type of another crate. In the `.proto` file, the value has the type `bytes`.
 ///
 /// The wrapper can be an argument, a result, the item of a stream, or a field. The value counts towards the
 /// [limits](mod@crate::message#limits) of its message.

@@ -341,7 +341,8 @@ pub enum Reach {
 }
 
 impl Reach {
-    /// Returns what a client needs to reach `peer`.
+    /// Returns what a client needs to reach `peer`. Prefer [`NetworkConfig::reach_of`], because [`NetworkConfig::reach`] sends the
+    /// relay token even to a ticket's remote relays without TLS.
     #[must_use]
     pub fn of(peer: &EndpointAddr) -> Self {
         let relays: Vec<RelayUrl> = peer.relay_urls().cloned().collect();

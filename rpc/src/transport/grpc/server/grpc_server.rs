@@ -277,7 +277,8 @@ impl GrpcServer {
         Ok(self.spawn(listener::bind(address).await?))
     }
 
-    /// Serves the connections of a listener until [`GrpcHandle::shutdown`].
+    /// Serves the connections of a listener until [`GrpcHandle::shutdown`]. Prefer [`serve`](crate::serve), unless the program opens its
+    /// own listener.
     ///
     /// # Panics
     /// Panics if it is called outside of a tokio runtime.
