@@ -1,4 +1,4 @@
-//! Compares the defaults in the API documentation with the code.
+//! Compares the defaults in the API documentation and in the tables of limits with the code.
 //!
 //! The doc comment of a setting says "The default is", followed by the value. If a builder hides a value, its row has the constant from
 //! which the builder takes that value.
@@ -15,6 +15,7 @@ use blixard_rpc::{
     PoolConfig, SizeLimits,
     backoff::Backoff,
     inspect::MAX_PAGE_SIZE,
+    method::MAX_MESSAGE_BYTES,
     peers::ADMISSION_TIMEOUT,
     runner::{DualConfig, GrpcLimits, RunnerConfig},
     transport::{grpc, iroh},
@@ -68,6 +69,12 @@ fn serve_and_connect_document_their_defaults() {
             ("max_message_bytes", bytes(it.message_bytes())),
             ("max_metadata_bytes", bytes(it.metadata_bytes())),
         ],
+    );
+
+    check(
+        "rpc/src/transcode/transcoder.rs",
+        "Transcoder",
+        &[("max_message_bytes", bytes(MAX_MESSAGE_BYTES))],
     );
 }
 
@@ -432,6 +439,15 @@ fn services_document_their_defaults() {
         "HostConfig",
         &[("keep_free_bytes", bytes(free))],
     );
+
+    let reserve = literal("services/src/vm/qemu/hypervisor.rs", "(all / 8).min(");
+    let reserve = format!("for the system, but at most {}", bytes(reserve));
+    for (file, owner) in [
+        ("services/src/vm/host/config.rs", "HostConfig"),
+        ("node/src/config/settings.rs", "VmSettings"),
+    ] {
+        check_phrase(file, owner, "memory_bytes", &reserve);
+    }
 }
 
 #[test]
@@ -521,6 +537,87 @@ fn the_node_documents_its_defaults() {
             ("max_cached_bytes", bytes(default("max_cached_bytes"))),
         ],
     );
+}
+
+#[test]
+fn the_page_of_limits_has_the_defaults() {
+    let (sizes, pool) = (SizeLimits::new(), PoolConfig::default());
+    let it = iroh::AcceptConfig::default();
+    let (inbound, unread) = (iroh::MAX_INBOUND_BYTES, iroh::MAX_UNREAD_BYTES);
+    let per_peer = count(it.max_connections_per_peer);
+    let handshake = short_time(it.handshake_timeout);
+    let connect = short_time(pool.connect_timeout);
+    check_table(
+        "docs/LIMITS.md",
+        &[
+            ("max_message_bytes", bytes(sizes.message_bytes())),
+            ("max_metadata_bytes", bytes(sizes.metadata_bytes())),
+            ("PoolConfig::connect_timeout", connect),
+            ("PoolConfig::max_connections", count(pool.max_connections)),
+            ("PoolConfig::idle_timeout", short_time(pool.idle_timeout)),
+            ("AcceptConfig::max_connections", count(it.max_connections)),
+            ("AcceptConfig::max_connections_per_peer", per_peer),
+            ("AcceptConfig::max_handshakes", count(it.max_handshakes)),
+            ("AcceptConfig::handshake_timeout", handshake),
+            (
+                "AcceptConfig::max_calls_per_peer",
+                count(it.max_calls_per_peer),
+            ),
+            ("Limits::max_calls", count(it.connection.max_calls)),
+            ("IrohServer::max_calls", count(iroh::MAX_CALLS)),
+            ("IrohServer::max_inbound_bytes", bytes(inbound)),
+            ("IrohServer::max_unread_bytes", bytes(unread)),
+        ],
+    );
+}
+
+#[test]
+fn the_page_on_grpc_has_the_defaults() {
+    let it = grpc::GrpcConfig::default();
+    check_table(
+        "docs/GRPC.md",
+        &[
+            ("max_inbound_bytes", bytes(it.max_inbound_bytes)),
+            ("max_calls", count(it.max_calls)),
+            (
+                "max_calls_per_connection",
+                count(it.max_calls_per_connection),
+            ),
+            ("max_connections", count(it.max_connections)),
+            (
+                "max_connections_per_address",
+                count(it.max_connections_per_address),
+            ),
+            (
+                "max_connections_per_identity",
+                count(it.max_connections_per_identity),
+            ),
+            ("max_handshakes", count(it.max_handshakes)),
+            (
+                "max_handshakes_per_address",
+                count(it.max_handshakes_per_address),
+            ),
+            ("handshake_timeout", short_time(it.handshake_timeout)),
+            ("keep_alive", short_time(it.keep_alive.unwrap().interval)),
+        ],
+    );
+}
+
+/// Checks the second column of each row whose first column names a setting in parentheses.
+#[track_caller]
+fn check_table(page: &str, rows: &[(&str, String)]) {
+    let text = fs::read_to_string(root().join(page)).unwrap();
+    for (name, value) in rows {
+        let label = format!("(`{name}`)");
+        let mut stated: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("| ")?.split_once(" | "))
+            .filter(|(first, _)| first.contains(&label))
+            .filter_map(|(_, rest)| rest.split(" |").next())
+            .collect();
+        stated.dedup();
+        assert_eq!(stated, [value], "{page}: {name}");
+    }
 }
 
 /// Checks that each field or method of the struct `owner` documents the value in its row. Each public field needs a row, and so does each
