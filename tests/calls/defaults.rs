@@ -221,35 +221,10 @@ fn iroh_documents_its_defaults() {
 fn grpc_documents_its_defaults() {
     let it = grpc::GrpcConfig::default();
     let grpc::KeepAlive { interval, timeout } = it.keep_alive.unwrap();
-    check(
-        "rpc/src/transport/grpc/config.rs",
-        "GrpcConfig",
-        &[
-            ("max_connections", count(it.max_connections)),
-            (
-                "max_connections_per_address",
-                count(it.max_connections_per_address),
-            ),
-            (
-                "max_connections_per_identity",
-                count(it.max_connections_per_identity),
-            ),
-            ("max_handshakes", count(it.max_handshakes)),
-            (
-                "max_handshakes_per_address",
-                count(it.max_handshakes_per_address),
-            ),
-            ("handshake_timeout", time(it.handshake_timeout)),
-            ("max_calls", count(it.max_calls)),
-            (
-                "max_calls_per_connection",
-                count(it.max_calls_per_connection),
-            ),
-            ("max_message_bytes", bytes(it.max_message_bytes)),
-            ("max_inbound_bytes", bytes(it.max_inbound_bytes)),
-            ("keep_alive", pings(interval, timeout)),
-        ],
-    );
+    let mut rows = grpc_limits(&it, time);
+    rows.push(("max_message_bytes", bytes(it.max_message_bytes)));
+    rows.push(("keep_alive", pings(interval, timeout)));
+    check("rpc/src/transport/grpc/config.rs", "GrpcConfig", &rows);
 
     let it = grpc::KeepAlive::default();
     check(
@@ -295,36 +270,11 @@ fn grpc_documents_its_defaults() {
 fn configuration_files_document_their_defaults() {
     let it = GrpcLimits::default().config();
     let grpc::KeepAlive { interval, timeout } = it.keep_alive.unwrap();
-    check(
-        "rpc/src/runner/config/grpc.rs",
-        "GrpcLimits",
-        &[
-            ("max_connections", count(it.max_connections)),
-            (
-                "max_connections_per_address",
-                count(it.max_connections_per_address),
-            ),
-            (
-                "max_connections_per_identity",
-                count(it.max_connections_per_identity),
-            ),
-            ("max_handshakes", count(it.max_handshakes)),
-            (
-                "max_handshakes_per_address",
-                count(it.max_handshakes_per_address),
-            ),
-            ("handshake_timeout", time(it.handshake_timeout)),
-            ("max_calls", count(it.max_calls)),
-            (
-                "max_calls_per_connection",
-                count(it.max_calls_per_connection),
-            ),
-            ("max_message_bytes", bytes(it.max_message_bytes)),
-            ("max_inbound_bytes", bytes(it.max_inbound_bytes)),
-            ("keep_alive", time(interval)),
-            ("keep_alive_timeout", time(timeout)),
-        ],
-    );
+    let mut rows = grpc_limits(&it, time);
+    rows.push(("max_message_bytes", bytes(it.max_message_bytes)));
+    rows.push(("keep_alive", time(interval)));
+    rows.push(("keep_alive_timeout", time(timeout)));
+    check("rpc/src/runner/config/grpc.rs", "GrpcLimits", &rows);
 
     let with_interval = GrpcLimits {
         keep_alive: Some(interval),
@@ -574,33 +524,36 @@ fn the_page_of_limits_has_the_defaults() {
 #[test]
 fn the_page_on_grpc_has_the_defaults() {
     let it = grpc::GrpcConfig::default();
-    check_table(
-        "docs/GRPC.md",
-        &[
-            ("max_inbound_bytes", bytes(it.max_inbound_bytes)),
-            ("max_calls", count(it.max_calls)),
-            (
-                "max_calls_per_connection",
-                count(it.max_calls_per_connection),
-            ),
-            ("max_connections", count(it.max_connections)),
-            (
-                "max_connections_per_address",
-                count(it.max_connections_per_address),
-            ),
-            (
-                "max_connections_per_identity",
-                count(it.max_connections_per_identity),
-            ),
-            ("max_handshakes", count(it.max_handshakes)),
-            (
-                "max_handshakes_per_address",
-                count(it.max_handshakes_per_address),
-            ),
-            ("handshake_timeout", short_time(it.handshake_timeout)),
-            ("keep_alive", short_time(it.keep_alive.unwrap().interval)),
-        ],
-    );
+    let mut rows = grpc_limits(&it, short_time);
+    rows.push(("keep_alive", short_time(it.keep_alive.unwrap().interval)));
+    check_table("docs/GRPC.md", &rows);
+}
+
+/// Returns the rows that the API documentation, the configuration file and the page on gRPC have in common.
+fn grpc_limits(it: &grpc::GrpcConfig, time: fn(Duration) -> String) -> Vec<(&'static str, String)> {
+    vec![
+        ("max_connections", count(it.max_connections)),
+        (
+            "max_connections_per_address",
+            count(it.max_connections_per_address),
+        ),
+        (
+            "max_connections_per_identity",
+            count(it.max_connections_per_identity),
+        ),
+        ("max_handshakes", count(it.max_handshakes)),
+        (
+            "max_handshakes_per_address",
+            count(it.max_handshakes_per_address),
+        ),
+        ("handshake_timeout", time(it.handshake_timeout)),
+        ("max_calls", count(it.max_calls)),
+        (
+            "max_calls_per_connection",
+            count(it.max_calls_per_connection),
+        ),
+        ("max_inbound_bytes", bytes(it.max_inbound_bytes)),
+    ]
 }
 
 /// Checks the second column of each row whose first column names a setting in parentheses.
