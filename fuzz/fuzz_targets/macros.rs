@@ -22,20 +22,32 @@ mod included {
     pub mod way;
 }
 
+use std::thread;
+
 use included::*;
 use proc_macro2::TokenStream;
 use runtime::Runtime;
 
+/// syn calls itself for each level of nesting. Without optimization, the usual 8 MiB are too few for
+/// the nesting that fits into an input.
+const STACK_BYTES: usize = 128 << 20;
+
 libfuzzer_sys::fuzz_target!(|text: &str| {
-    let (settings, item) = text.split_once('\0').unwrap_or(("", text));
-    // Like the compiler, syn overflows its stack on very deep nesting. The compiler rejects the prefix `k#` itself.
-    if text.len() <= 1024
-        && !text.contains("k#")
-        && let (Ok(settings), Ok(item)) = (settings.parse(), item.parse())
-    {
-        expand(&settings, &item);
+    // The compiler rejects the prefix `k#` itself.
+    if text.len() <= 1024 && !text.contains("k#") {
+        thread::scope(|scope| {
+            let builder = thread::Builder::new().stack_size(STACK_BYTES);
+            builder.spawn_scoped(scope, || parse(text)).unwrap();
+        });
     }
 });
+
+fn parse(text: &str) {
+    let (settings, item) = text.split_once('\0').unwrap_or(("", text));
+    if let (Ok(settings), Ok(item)) = (settings.parse(), item.parse()) {
+        expand(&settings, &item);
+    }
+}
 
 fn expand(settings: &TokenStream, item: &TokenStream) {
     Runtime::of(settings).apply(service::attribute(settings.clone(), item.clone()));
