@@ -24,10 +24,13 @@ pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
             .into_iter()
             .filter(|_| inner.items.is_none())
             .chain([(&inner.result, &outer.result)]);
-        wholes.any(|(value, around)| !inner.is_message(value) && looks_nested(value, around, outer))
+        // Otherwise an edit has put the value there.
+        let is_accident = |value, around| begins_with(value, around, outer) == Some(Kind::Struct);
+        wholes.any(|(value, around)| !inner.is_message(value) && is_accident(value, around))
     };
     if pairs.iter().any(|(old, new)| looks_renamed(old, new))
         || replaces_message(old, new)
+        || looks_bundled(old, new)
         || is_nested(old, new)
         || is_nested(new, old)
     {
@@ -127,11 +130,28 @@ fn replaces_message(old: &Service, new: &Service) -> bool {
         && !new.declarations[0].members.iter().any(is_bundle)
 }
 
-/// Returns whether a whole request or result is a struct that begins with the other version's `value`,
-/// although no edit has put it there.
-fn looks_nested(value: &Type, around: &Type, outer: &Service) -> bool {
-    let Type::Declared(index) = *outer.resolve(around) else {
+/// Returns whether only a later argument remains, as a struct that begins like the first argument.
+/// A struct of all arguments with renamed fields would have the same source.
+fn looks_bundled(old: &Service, new: &Service) -> bool {
+    let ([first, _, ..], [only]) = (
+        &old.declarations[0].members[..],
+        &new.declarations[0].members[..],
+    ) else {
         return false;
+    };
+    let types = first.data.as_ref().zip(only.data.as_ref());
+    let kind = types.and_then(|(value, around)| begins_with(value, around, new));
+    new.takes_message()
+        && first.identity != only.identity
+        && matches!(kind, Some(Kind::Struct | Kind::Around))
+}
+
+/// Returns the kind of `around` if its first field has a type like the other version's `value`.
+fn begins_with(value: &Type, around: &Type, outer: &Service) -> Option<Kind> {
+    let index = match outer.resolve(around) {
+        Type::Declared(index) => *index,
+        Type::Within("Box", inner) => return begins_with(value, inner, outer),
+        _ => return None,
     };
     let outer = &outer.declarations[index];
     // The type may also have changed within its family. A tag accepts further changes, such as an `Option`.
@@ -148,8 +168,8 @@ fn looks_nested(value: &Type, around: &Type, outer: &Service) -> bool {
     let is_alike = |it: &Type| {
         outer.is_tagged && matches!(value, Type::Scalar(_)) || family(it) == family(value)
     };
-    let is_inner = |it: &Member| it.data.as_ref().is_some_and(is_alike);
-    outer.kind == Kind::Struct && outer.compiled().next().is_some_and(is_inner)
+    let first = outer.compiled().next()?.data.as_ref()?;
+    is_alike(first).then_some(outer.kind)
 }
 
 /// Returns each combination of an old and a new member, and whether they have the same number.
