@@ -82,7 +82,7 @@ impl Caller {
                 format!("4: call {id} passes a closed channel")
             });
             ledger.check(
-                self.from >= ledger.servers || self.metrics.render().contains("client"),
+                self.from >= ledger.servers || self.metrics.render().contains(r#"side="client""#),
                 || format!("8: no metric counts call {id}"),
             );
         }
