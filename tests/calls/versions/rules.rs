@@ -105,6 +105,28 @@ fn numbers_may_change_if_the_reader_notices_what_does_not_fit() {
 }
 
 #[test]
+fn text_and_bytes_are_exchanged_while_the_bytes_are_text() {
+    #[iroh_service(name = "Notes")]
+    trait Texts {
+        async fn append(&self, note: String) -> Result<String>;
+    }
+    #[iroh_service(name = "Notes")]
+    trait Binary {
+        async fn append(&self, note: Vec<u8>) -> Result<Vec<u8>>;
+    }
+    impl Texts for () {
+        async fn append(&self, note: String) -> Result<String> {
+            Ok(note + "é")
+        }
+    }
+    let client = BinaryClient::new(Memory::new(TextsServer::new(())));
+    let answer = block_on(client.append("caf".into())).unwrap();
+    assert_eq!(answer, "café".as_bytes());
+    let failure = block_on(client.append(vec![0xff])).unwrap_err();
+    assert!(failure.message().contains("UTF-8"), "{failure}");
+}
+
+#[test]
 fn an_omitted_value_does_not_become_another_default() {
     check! {
         {} uuid::Uuid, {} String => "`value: Uuid = 1` and the server has `value: string = 1`: an empty value";
