@@ -124,6 +124,12 @@ impl Ticket {
             .map(|it| *it.0)
     }
 
+    /// Returns whether a later call has arrived, and waits for this one.
+    pub(crate) fn is_awaited(&self) -> bool {
+        let state = lock(&self.line.0);
+        state.present.range(self.number + 1..).next().is_some()
+    }
+
     /// Waits until all earlier calls have arrived.
     pub(crate) async fn no_gaps(&self) {
         self.until(|state, _| state.gaps.range(..self.number).next().is_none())

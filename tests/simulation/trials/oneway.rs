@@ -1,6 +1,11 @@
 //! The order and the accounts of one-way calls.
 
-use blixard_rpc::{Code, Priority, middleware::Limit, runner::Carry, testing::Simulation};
+use blixard_rpc::{
+    Code, Priority,
+    middleware::Limit,
+    runner::Carry,
+    testing::{Simulation, simulate},
+};
 use tokio::time::{sleep, timeout};
 
 use super::rig::{DIRECT, DUAL, Rig};
@@ -198,5 +203,57 @@ pub async fn undelivered(sim: &Simulation) -> Rig {
         .unwrap()
         .unwrap_err();
     rig.heal();
+    rig
+}
+
+/// Large calls have their own streams, so small ones overtake them on the way. A server that stops taking calls
+/// just then must not take only the later ones.
+#[test]
+fn a_restart_or_a_migration_amid_a_burst_keeps_the_order() {
+    for seed in 0..40 {
+        simulate(seed, async |sim| {
+            let rig = Box::pin(interrupted_burst(&sim, seed % 4 == 0)).await;
+            assert_eq!(rig.finish().await.facts().violations, [""; 0]);
+            Ok(())
+        });
+    }
+}
+
+async fn interrupted_burst(sim: &Simulation, migrates: bool) -> Rig {
+    let styles: &[_] = if migrates {
+        &[Style::IrohOrGrpc]
+    } else {
+        &[Style::Iroh, Style::Agent]
+    };
+    let mut rig = Rig::warm(sim, styles, |it| {
+        (it.max_calls, it.limit, it.subscribes) = (1024, None, false);
+    })
+    .await;
+    rig.delay(&rig.hosts[0], rig.host(), 12 * MS);
+    let sender = rig.forward();
+    let sending = rig.host().spawn(async move {
+        let mut ids = Vec::new();
+        for _ in 0..20 {
+            for request_bytes in [90_000, 0] {
+                let plan = Plan {
+                    request_bytes,
+                    ..Shape::Post.quick()
+                };
+                ids.push(sender.make(plan).await.id);
+            }
+            sleep(MS).await;
+        }
+        (sender.channel.flush().await, ids)
+    });
+    sleep(MS * (12 + rig.below(20) as u32)).await;
+    if migrates {
+        rig.nodes[0].carry(&rig, 0, Carry::Grpc);
+    } else {
+        rig.shut_down(0).await.unwrap();
+        rig.replace(0, SLACK).await;
+    }
+    let (flushed, ids) = sending.await.unwrap();
+    flushed.unwrap();
+    assert!(rig.are_in_order(&ids), "calls are lost or out of order");
     rig
 }
