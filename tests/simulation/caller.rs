@@ -25,6 +25,8 @@ pub struct Caller {
     /// The nodes that may answer.
     pub to: Vec<Node>,
     pub channel: Channel,
+    /// Whether a layer of the channel lets calls wait for their server.
+    pub waits: bool,
     pub posted: Posted,
     pub metrics: Metrics,
     pub is_duplex: bool,

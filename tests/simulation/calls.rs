@@ -64,7 +64,10 @@ impl Caller {
             let has_cause = faults.iter().any(|it| {
                 it.explains(
                     status,
-                    !status.was_accepted() || call.plan.waits || call.plan.may_repeat(),
+                    !status.was_accepted()
+                        || self.waits
+                        || call.plan.waits
+                        || call.plan.may_repeat(),
                     ledger.elapsed(),
                     &ledger.settings,
                 )

@@ -225,9 +225,10 @@ pub fn members(ledger: &Ledger, style: Style, all: &[Server]) -> (Vec<Node>, Vec
     members.into_iter().unzip()
 }
 
-/// Returns a new handle with a random layer, or the channel itself.
-pub fn layered(ledger: &Ledger, channel: Channel, metrics: &Metrics) -> Channel {
-    match ledger.below(8) {
+/// Returns a new handle with a random layer, or the channel itself, and whether its calls wait for their server.
+pub fn layered(ledger: &Ledger, channel: Channel, metrics: &Metrics) -> (Channel, bool) {
+    let layer = ledger.below(8);
+    let channel = match layer {
         0 => Channel::new(Retry::new().layer(channel)),
         1 => Channel::new(Measure::client(metrics).layer(channel)),
         2 => {
@@ -249,7 +250,8 @@ pub fn layered(ledger: &Ledger, channel: Channel, metrics: &Metrics) -> Channel 
         3 => Channel::new(Trace::client().layer(channel)),
         4 => patient_tower().layer(channel),
         _ => channel,
-    }
+    };
+    (channel, layer == 0)
 }
 
 /// Returns a layer of tower that no call reaches the limit of.

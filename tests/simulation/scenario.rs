@@ -13,7 +13,7 @@ use tokio::{task::JoinHandle, time::sleep};
 use crate::{
     caller::Caller,
     calls::All,
-    causes::Kind,
+    causes::{Kind, Trouble},
     ledger::{Hook, Ledger, Node},
     nodes::{Client, Server, Style, finish, layered, members},
     plan::Step,
@@ -123,11 +123,13 @@ impl Scenario {
             .as_ref()
             .filter(|_| ledger.below(2) == 0 && client.close.is_none())
             .map_or_else(|| client.channel.clone(), |it| it.channel());
+        let (channel, waits) = layered(ledger, channel, &client.metrics);
         Caller {
             ledger: ledger.clone(),
             from: ledger.servers + at,
             to: client.servers.clone(),
-            channel: layered(ledger, channel, &client.metrics),
+            channel,
+            waits,
             posted: client.posted.clone(),
             metrics: client.metrics.clone(),
             is_duplex: client.style.offers(),
@@ -145,11 +147,13 @@ impl Scenario {
         };
         let (server, to) = (&self.servers[from], ledger.servers + at);
         let channel = server.peers.channel(ledger.hosts[to].key().public());
+        let (channel, waits) = layered(ledger, channel, &server.metrics);
         Caller {
             ledger: ledger.clone(),
             from,
             to: vec![to],
-            channel: layered(ledger, channel, &server.metrics),
+            channel,
+            waits,
             posted: server.posted[to].clone(),
             metrics: server.metrics.clone(),
             is_duplex: true,
@@ -248,7 +252,7 @@ impl Scenario {
     /// Kills a node, which returns with the same key.
     async fn crash(&mut self, node: Node) {
         let ledger = &self.ledger.clone();
-        let ended = ledger.trouble([node; 2], Kind::Crash);
+        let (began, ended) = (ledger.elapsed(), ledger.trouble([node; 2], Kind::Crash));
         if node >= ledger.servers && ledger.below(2) == 0 {
             ledger.hosts[node].firewall();
         }
@@ -258,8 +262,20 @@ impl Scenario {
         match node.checked_sub(ledger.servers) {
             None => self.servers[node] = Server::start(ledger, node).await,
             Some(at) => {
-                self.clients[at] =
+                let client =
                     Client::start(ledger, node, self.clients[at].style, &self.servers).await;
+                let crashed = std::mem::replace(&mut self.clients[at], client);
+                // A hub to which the agent does not return keeps the old connection until the limit of silence.
+                let is_left =
+                    |it: &Node| crashed.style.offers() && !self.clients[at].servers.contains(it);
+                for server in crashed.servers.iter().copied().filter(is_left) {
+                    ledger.facts().troubles.push(Trouble {
+                        nodes: [server, node],
+                        kind: Kind::Silence,
+                        began,
+                        ended: Some(began + ledger.settings.max_silence),
+                    });
+                }
                 self.dismiss_others(at);
             }
         }

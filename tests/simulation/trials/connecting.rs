@@ -244,7 +244,7 @@ pub async fn small_pool(sim: &Simulation) -> Rig {
 pub async fn states(sim: &Simulation) -> Rig {
     let rig = Rig::warm(sim, &Style::ALL, |_| {}).await;
     let caller = rig.caller();
-    let handle = crate::nodes::layered(&rig, caller.channel.clone(), &Metrics::new());
+    let (handle, _) = crate::nodes::layered(&rig, caller.channel.clone(), &Metrics::new());
     let mut states = handle.states();
     let mut until = async |limit, is_wanted: fn(&ChannelState) -> bool| {
         timeout(limit, async {

@@ -111,10 +111,11 @@ pub async fn failover(sim: &Simulation) -> Rig {
         );
         return rig;
     }
-    // A side that is busy is not dead.
+    // A side that is busy is not dead. Six calls that move would fill the other side, so at least one stays.
+    let mut first_shape = Some(Shape::Once);
     let sent = caller.burst(6, || {
-        rig.pick(&[Shape::Once, Shape::Once, Shape::Again])
-            .taking(2 * SECOND)
+        let drawn = rig.pick(&[Shape::Once, Shape::Once, Shape::Again]);
+        first_shape.take().unwrap_or(drawn).taking(2 * SECOND)
     });
     sleep(SECOND).await;
     let unsent = caller.start(Shape::Once.quick());

@@ -232,9 +232,9 @@ pub async fn quiet_connection(sim: &Simulation) -> Rig {
     );
     rig.heal();
     frozen.thaw();
-    call.await
-        .unwrap()
-        .is_within(Code::Unavailable, 10 * SECOND..);
+    // The interval counts from the last received byte, so the unanswered ping can leave directly after the freeze.
+    let earliest = SECOND * if pings { 1 + 4 } else { 10 };
+    call.await.unwrap().is_within(Code::Unavailable, earliest..);
     rig
 }
 

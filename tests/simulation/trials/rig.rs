@@ -78,6 +78,7 @@ impl Rig {
             from: self.servers,
             to: servers,
             channel,
+            waits: false,
             posted,
             metrics,
             is_duplex: style.offers(),
