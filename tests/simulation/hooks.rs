@@ -1,13 +1,13 @@
-//! Logins and one-way calls behind the layers of a user.
+//! Logins and one-way calls, with layers and services that scenarios lack.
 
 use std::sync::{Arc, Mutex};
 
 use blixard_rpc::{
-    CallOptions, Channel, Code, Group, Layer, Memory, Router,
+    CallOptions, Channel, Code, Group, Layer, Memory, Result, Router,
     call::Request,
     connect, iroh_service,
     middleware::{Limit, Next, from_fn},
-    serve,
+    serve, spawn,
     testing::{Simulation, simulate},
 };
 use tokio::{
@@ -103,6 +103,49 @@ fn slow_layers_cost_no_rate_and_a_semaphore_behind_them_no_call() {
             Ok(())
         });
     }
+}
+
+/// The reset of a large call discards its head if that has not left yet. The server must learn this also during its shutdown.
+#[test]
+fn a_call_that_is_given_up_during_a_shutdown_holds_back_no_other() {
+    #[iroh_service]
+    trait Files {
+        async fn count(&self, text: String) -> Result<u64>;
+        #[rpc(oneway)]
+        async fn discard(&self, text: String);
+    }
+    impl Files for () {
+        async fn count(&self, text: String) -> Result<u64> {
+            Ok(text.len() as u64)
+        }
+        async fn discard(&self, _: String) {}
+    }
+    simulate(0, async |sim| {
+        let (lines, host) = (Arc::<Lines>::default(), sim.host("server"));
+        let router =
+            Router::from(LogServer::from_arc(Arc::clone(&lines))).add(FilesServer::new(()));
+        let server = host.run(serve(router).spawn()).await?;
+        let channel: Channel = connect(server.ticket()).await?;
+        let (log, files) = (LogClient::new(channel.clone()), FilesClient::new(channel));
+        sim.throttle(&sim.host("test"), &host, 100_000);
+        // Each stream gets the link for 20 ms, so one round takes 800 ms.
+        for _ in 0..40 {
+            let files = files.with(2 * SECOND);
+            spawn(async move { files.count("x".repeat(90_000)).await });
+        }
+        sleep(100 * MS).await;
+        log.append(1).await;
+        sleep(600 * MS).await;
+        spawn(async move { files.with(600 * MS).discard("x".repeat(1 << 20)).await });
+        sleep(MS).await;
+        // This call uses the turn for which the first one has waited, and overtakes the head of the large one.
+        log.append(2).await;
+        sleep(400 * MS).await;
+        host.run(server.shutdown()).await;
+        assert_eq!(*lines.0.lock().unwrap(), [1, 2]);
+        assert!(sim.elapsed() < 3 * SECOND, "{:?}", sim.elapsed());
+        Ok(())
+    });
 }
 
 #[test]

@@ -94,7 +94,7 @@ struct Gap<L: Link> {
 impl<L: Link> Drop for Gap<L> {
     fn drop(&mut self) {
         if let Some(number) = self.number
-            && self.connection.lifecycle().refusal().is_none()
+            && self.connection.lifecycle().end().is_none()
         {
             self.connection
                 .lane(self.priority)
