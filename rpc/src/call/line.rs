@@ -32,6 +32,8 @@ pub(crate) struct Line(Arc<Mutex<State>>);
 struct State {
     /// The number after the highest one that has arrived.
     end: u64,
+    /// The highest number that the server has [taken](Ticket::take).
+    last_taken: u64,
     present: BTreeMap<u64, Call>,
     overtaken: BTreeSet<u64>,
     is_one_by_one: bool,
@@ -124,10 +126,17 @@ impl Ticket {
             .map(|it| *it.0)
     }
 
-    /// Returns whether a later call has arrived, and waits for this one.
-    pub(crate) fn is_awaited(&self) -> bool {
-        let state = lock(&self.line.0);
-        state.present.range(self.number + 1..).next().is_some()
+    /// Decides whether the server takes this call. A draining server does so only if it has taken a later call that waits
+    /// for this one. If this one alone went to the next server, the two would swap.
+    pub(crate) fn take(&self, is_draining: impl FnOnce() -> bool) -> bool {
+        // Under the lock, no other thread takes a later call after this one was refused.
+        let mut state = lock(&self.line.0);
+        let next = state.present.range(self.number + 1..).next();
+        let is_taken = next.is_some_and(|it| *it.0 <= state.last_taken) || !is_draining();
+        if is_taken {
+            state.last_taken = state.last_taken.max(self.number);
+        }
+        is_taken
     }
 
     /// Waits until all earlier calls have arrived.
@@ -283,6 +292,16 @@ mod tests {
             }
             assert_eq!(begun, [0, 1, 2, 3]);
         }
+    }
+
+    #[test]
+    fn a_draining_server_takes_only_the_calls_before_one_that_it_has_taken() {
+        let line = Line::default();
+        let [first, second, third, fourth] = [0, 1, 2, 3].map(|it| line.join_at(it).unwrap());
+        assert!(second.0.take(|| false));
+        // The fourth call is in the line while another thread refuses it.
+        assert!(!third.0.take(|| true) && !fourth.0.take(|| true));
+        assert!(first.0.take(|| true));
     }
 
     #[test]

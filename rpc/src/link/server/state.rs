@@ -262,8 +262,11 @@ impl<L: Link, D: Dispatch> State<L, D> {
         // A refused call joins its line too, so that it leaves no gap.
         let join = |number| self.join_line(head.priority, number).ok_or_else(overtaken);
         let in_line = order.map(join).transpose()?;
-        // The server has taken the call that waits for this one. If only this one went to the next server, they would swap.
-        if self.is_draining() && !in_line.as_ref().is_some_and(|it| it.0.is_awaited()) {
+        let is_taken = match &in_line {
+            Some(InLine(ticket)) => ticket.take(|| self.is_draining()),
+            None => !self.is_draining(),
+        };
+        if !is_taken {
             let status = Status::unavailable("the server is shutting down and takes no new calls");
             return Err(status.with_not_accepted());
         }
