@@ -267,14 +267,19 @@ fn first_index<C: RaftTypeConfig>(request: &AppendEntriesRequest<C>) -> u64 {
         .map_or(0, |it| it.index.saturating_add(1))
 }
 
-/// Encodes the first message of a snapshot. It contains values of the application only if that has its own type for nodes.
+/// Returns whether the application has its own type for nodes. Only then does the first message of a snapshot contain its values.
+pub(super) fn has_own_nodes<C: RaftTypeConfig>() -> bool {
+    TypeId::of::<C::Node>() != TypeId::of::<BasicNode>()
+}
+
+/// Encodes the first message of a snapshot.
 pub(super) fn write_snapshot<C: RaftTypeConfig>(
     vote: &VoteOf<C>,
     meta: &SnapshotMetaOf<C>,
     is_framed: bool,
     store: Option<StoreId>,
 ) -> Result<Vec<u8>, String> {
-    if !is_framed || TypeId::of::<C::Node>() == TypeId::of::<BasicNode>() {
+    if !is_framed || !has_own_nodes::<C>() {
         return WithStore {
             message: (vote, meta),
             store,

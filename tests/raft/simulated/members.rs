@@ -1,6 +1,6 @@
 //! Changes of the members, their addresses and fields, and the channel to the leader.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use blixard_raft_transport::openraft::MemberInfo;
 use blixard_rpc::{Code, runner::Mode};
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::{
     command::put,
-    lab::{Storage, on_both, run, seconds},
+    lab::{MODES, Storage, on_both, run, seconds},
     member::{Order, Store as _},
 };
 
@@ -91,6 +91,29 @@ fn fields_of_the_application_survive() {
             );
         }
     });
+}
+
+#[test]
+fn nodes_of_the_application_arrive_in_a_snapshot_that_is_the_first_request() {
+    for mode in MODES {
+        let timeline = run(1, Storage::Own, mode, async |lab| {
+            lab.form(3).await;
+            lab.crash(3);
+            lab.order(1, Order::Transfer(2)).await.unwrap();
+            lab.write(put(0, 1)).await.unwrap();
+            lab.order(2, Order::Snapshot).await.unwrap();
+            sleep(seconds(10)).await;
+            // The responses to heartbeats come too late.
+            let delay = Duration::from_millis(280);
+            lab.sim.delay(&lab.host(2), &lab.host(3), delay);
+            lab.start(3).await;
+            lab.until("the snapshot arrives", || {
+                lab.member(3).app.table().commands == 1
+            })
+            .await;
+        });
+        assert!(!timeline.contains("cannot read"), "{timeline}");
+    }
 }
 
 #[test]

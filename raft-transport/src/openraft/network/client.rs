@@ -35,7 +35,7 @@ use crate::{
         codec::{decode, encode},
         folder::{Folder, store_of},
         format::{Decode, Encode},
-        framed::{Splitter, write_snapshot},
+        framed::{Splitter, has_own_nodes, write_snapshot},
         observed::Observed,
         snapshot_data::SnapshotData,
         snapshot_file::SnapshotFile,
@@ -239,6 +239,42 @@ where
         lock(&self.shared.framing).contains(&self.to)
     }
 
+    /// Sends a request without entries, whose response shows whether the member reads framed requests. A new leader can begin with a
+    /// snapshot, before the member has answered anything.
+    async fn learn_framing(
+        &mut self,
+        vote: VoteOf<C>,
+        option: RPCOption,
+    ) -> Result<(), RPCError<C>> {
+        let request = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let requests = futures_util::stream::iter([request]);
+        let mut answers = self.stream_append(requests, option).await?;
+        answers.next().await.transpose().map(drop)
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: &VoteOf<C>,
+        snapshot: SnapshotOf<C, D>,
+    ) -> Result<SnapshotResponse<C>, SendError> {
+        let head = write_snapshot::<C>(vote, &snapshot.meta, self.reads_frames(), self.store);
+        let unsendable = |cause| self.unsendable(format!("the snapshot cannot be sent: {cause}"));
+        let head = RaftMessage::new(term::<C>(vote), head.map_err(unsendable)?);
+        let file = spawn_blocking(|| snapshot.snapshot.into_file())
+            .await
+            .map_err(io::Error::other)
+            .flatten();
+        let file = file.map_err(|error| unsendable(error.to_string()))?;
+        let answer = self.carry.snapshot(self.to, head, file).await?;
+        let WithStore { message, .. } = decode(&answer)?;
+        Ok(message)
+    }
+
     fn observed(&self) -> Option<Arc<Observed>> {
         self.carry.adapter_state()?.downcast().ok()
     }
@@ -418,29 +454,19 @@ where
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-        // The engine's timeout applies to a single chunk. The transport applies its own idle timeout instead.
-        let within = option.hard_ttl();
-        let term = term::<C>(&vote);
         let sent = async {
-            let head = write_snapshot::<C>(&vote, &snapshot.meta, self.reads_frames(), self.store);
-            let unsendable =
-                |cause| self.unsendable(format!("the snapshot cannot be sent: {cause}"));
-            let head = RaftMessage::new(term, head.map_err(unsendable)?);
-            let file = spawn_blocking(|| snapshot.snapshot.into_file())
-                .await
-                .map_err(io::Error::other)
-                .flatten();
-            let file = file.map_err(|error| unsendable(error.to_string()))?;
-            let answer = self.carry.snapshot(self.to, head, file).await?;
-            let WithStore { message, .. } = decode(&answer)?;
-            Ok(message)
+            if has_own_nodes::<C>() && !self.reads_frames() {
+                self.learn_framing(vote.clone(), option.clone()).await?;
+            }
+            // The engine's timeout applies to a single chunk. The transport applies its own idle timeout instead.
+            let answer = self.send_snapshot(&vote, snapshot).await;
+            answer.map_err(|error| {
+                self.map_error(RPCTypes::InstallSnapshot, option.hard_ttl(), error)
+            })
         };
         match select(std::pin::pin!(cancel), std::pin::pin!(sent)).await {
             Either::Left((closed, _)) => Err(closed.into()),
-            Either::Right((answer, _)) => answer.map_err(|error| {
-                self.map_error(RPCTypes::InstallSnapshot, within, error)
-                    .into()
-            }),
+            Either::Right((answer, _)) => Ok(answer?),
         }
     }
 
