@@ -133,7 +133,7 @@ where
             progress.committed
         };
         progress.aim(goal, applied);
-        if !leads && let Some(problem) = progress.unreadable(applied) {
+        if !leads && let Some(problem) = progress.unreadable(metrics.current_term, applied) {
             return Some(problem);
         }
         if !leads && !progress.has_majority() {

@@ -162,11 +162,8 @@ where
         let request = self.check_store(request)?;
         self.check_leader(from, &request.vote).await?;
         let refusal = unreadable.map(|it| observed.cannot_read(*raft.node_id(), message.term, it));
-        let mut progress = observed.progress();
-        progress.committed(request.leader_commit.as_ref().map(|it| it.index), applied);
-        if !request.entries.is_empty() {
-            progress.has_read(message.term);
-        }
+        let committed = request.leader_commit.as_ref().map(|it| it.index);
+        observed.progress().committed(committed, applied);
         Ok((request, refusal.map(Status::failed_precondition)))
     }
 

@@ -64,7 +64,11 @@ impl Observed {
         if self.unreadable_line.permit().is_some() {
             tracing::error!("{}", OneLine(&text));
         }
-        self.progress().unreadable = Some((term, index, text.clone()));
+        // The request of a former leader can arrive late.
+        let known = &mut self.progress().unreadable;
+        if known.as_ref().is_none_or(|(of, ..)| *of <= term) {
+            *known = Some((term, index, text.clone()));
+        }
         text
     }
 }
@@ -145,14 +149,10 @@ impl Progress {
         (!may_lag || since.elapsed() > self.window.max(MAX_LAG)).then_some(goal)
     }
 
-    /// Records that the entries of a leader were read. A new leader may have dropped the unreadable entry.
-    pub(super) fn has_read(&mut self, term: u64) {
-        self.unreadable.take_if(|(of, ..)| *of < term);
-    }
-
-    pub(super) fn unreadable(&self, applied: Option<u64>) -> Option<String> {
-        let (_, index, text) = self.unreadable.as_ref()?;
-        (applied < Some(*index)).then(|| text.clone())
+    /// Describes the entry before which the member has stopped. The leader of a later `term` has dropped that entry, or sends it again.
+    pub(super) fn unreadable(&self, term: u64, applied: Option<u64>) -> Option<String> {
+        let (of, index, text) = self.unreadable.as_ref()?;
+        (*of >= term && applied < Some(*index)).then(|| text.clone())
     }
 }
 

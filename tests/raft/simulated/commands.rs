@@ -1,8 +1,11 @@
 //! Commands that change, that cannot be replicated, or that exceed a request together.
 
-use std::sync::Arc;
+use std::{io::Cursor, sync::Arc};
 
-use blixard_raft_transport::openraft::{Clients, MAX_COMMAND_BYTES, StoreOptions, open, start};
+use blixard_raft_transport::{
+    OutgoingSnapshot,
+    openraft::{Clients, MAX_COMMAND_BYTES, StoreOptions, open, start},
+};
 use blixard_rpc::{Code, runner::Mode};
 use openraft::{Config, Raft};
 use tokio::time::sleep;
@@ -71,6 +74,29 @@ fn a_leader_names_the_entry_that_a_majority_cannot_read() {
             lab.problem(1)
         );
         assert_eq!(lab.member(2).app.table().commands, 1);
+    });
+}
+
+#[test]
+fn a_late_request_of_a_former_leader_stops_nobody() {
+    on_both(async |lab| {
+        lab.form(3).await;
+        let term = lab.member(1).app.status().term;
+        lab.order(1, Order::Transfer(2)).await.unwrap();
+        lab.settle().await;
+        let sent = lab.on(1, seconds(5), |it| async move {
+            let snapshot = OutgoingSnapshot {
+                id: "late".to_owned(),
+                term,
+                payload: "unreadable".into(),
+                total_bytes: 1,
+                source: Cursor::new([0]),
+            };
+            Ok(it.transport.peer(3).unwrap().snapshot(snapshot).await)
+        });
+        sent.await.unwrap().unwrap_err();
+        assert!(lab.sim.timeline().contains("member 3 cannot read entry"));
+        assert_eq!(lab.problem(3), "");
     });
 }
 
