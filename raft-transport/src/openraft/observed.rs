@@ -91,7 +91,7 @@ pub(super) struct Progress {
     unreadable: Option<(u64, u64, String)>,
     /// The last failure of the replication to each member, unless it has accepted a whole request since.
     pub(super) failures: BTreeMap<MemberId, String>,
-    /// Members that have answered a heartbeat without notes, and so read only postcard.
+    /// Members whose last response had no notes, so that they read only postcard.
     pub(super) unframed: BTreeSet<MemberId>,
 }
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Status, observe::LogLimiter, status::OneLine};
+use blixard_rpc::{Code, Status, observe::LogLimiter, status::OneLine};
 use futures_util::{
     FutureExt, Stream, StreamExt,
     future::{Either, join, select},
@@ -212,15 +212,11 @@ where
         let within = option.hard_ttl() * 15 / 16;
         let answer = async {
             let observed = self.observed().filter(|_| ask == Ask::Heartbeat);
-            let notes = observed.as_ref().and_then(|it| it.heartbeat_notes());
+            let notes = observed.and_then(|it| it.heartbeat_notes());
             let store = self.store;
             let message = encode(term, &Noted(WithStore { message, store }, notes))?;
             let answer = self.carry.ask(self.to, ask, message, within).await?;
-            let (answer, is_framed) = self.open(&answer)?;
-            if let Some(observed) = observed {
-                set(&mut observed.progress().unframed, self.to, !is_framed);
-            }
-            Ok(answer)
+            Ok(self.open(&answer)?.0)
         };
         answer
             .await
@@ -231,8 +227,15 @@ where
     fn open<A: Decode>(&mut self, answer: &RaftMessage) -> Result<(A, bool), SendError> {
         let Noted(WithStore { message, store }, notes) = decode(answer)?;
         self.store = self.store.or(store);
-        set(&mut lock(&self.shared.framing), self.to, notes.is_some());
-        Ok((message, notes.is_some()))
+        let is_framed = notes.is_some();
+        if !(is_framed && self.reads_frames()) {
+            let mut framing = lock(&self.shared.framing);
+            set(&mut framing, self.to, is_framed);
+            if let Some(observed) = self.observed() {
+                set(&mut observed.progress().unframed, self.to, !is_framed);
+            }
+        }
+        Ok((message, is_framed))
     }
 
     fn reads_frames(&self) -> bool {
@@ -332,6 +335,10 @@ where
             && self.shared.refused_line.permit().is_some()
         {
             tracing::warn!(member = self.to, reason = %OneLine(status.message()), "a member refuses the requests of this one");
+        }
+        // The member may have gone back to an earlier release, so the next request asks again.
+        if error.status().map(Status::code) == Some(Code::InvalidArgument) {
+            lock(&self.shared.framing).remove(&self.to);
         }
         if let Some(observed) = self
             .observed()
