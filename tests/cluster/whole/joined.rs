@@ -142,6 +142,8 @@ async fn another_machine_replaces_a_lost_node() {
     assert!(files::write_members(cluster.folder.path(), &members).unwrap());
     let admin = Admin::of(cluster.folder.path()).await.unwrap();
     let second = ClusterAdminClient::new(admin.channels[&2].clone());
+    // On a busy machine, the new node may have won an election since it joined.
+    patiently(second.transfer(1)).await.unwrap();
     assert!(patiently(second.transfer(2)).await.unwrap().changed);
 }
 
