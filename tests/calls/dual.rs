@@ -16,7 +16,7 @@ use std::{
 
 use blixard_harness::{
     ledger::{self, Book, Ledger, LedgerClient},
-    net::{endpoint, endpoint_at, endpoint_of, endpoint_v6, soon},
+    net::{endpoint, endpoint_v6, soon},
     tcp::TcpRelay,
     udp::UdpRelay,
 };
@@ -27,6 +27,7 @@ use blixard_rpc::{
         Carry, DualChannel, DualConfig, Gate, Migration, MigrationStrategy, Prefer, Standing,
         Transport,
     },
+    serve,
     testing::Faults,
     transport::{
         grpc::{GrpcConfig, GrpcConnector, GrpcHandle, GrpcServer},
@@ -768,8 +769,13 @@ async fn an_existing_firewall_delays_the_first_calls_by_half_a_second() {
 async fn a_side_that_shuts_down_loses_no_call() {
     let book = Arc::new(Book::default());
     let key = SecretKey::generate();
-    let mut iroh = IrohServer::new(book.router()).spawn(endpoint_of(key.clone()).await);
-    let port = iroh.endpoint().bound_sockets()[0].port();
+    // `serve` waits for a port that the previous server has not released yet.
+    let serve_iroh = async |address| {
+        let server = serve(book.router()).key(key.clone()).bind(address);
+        server.grace(Duration::from_secs(5)).spawn().await.unwrap()
+    };
+    let mut iroh = serve_iroh(any_port()).await;
+    let udp = iroh.endpoint().bound_sockets()[0];
     let mut grpc = serve_grpc(&book, any_port()).await;
     let address = grpc.local_addr().unwrap();
     for side in Transport::ALL {
@@ -778,15 +784,15 @@ async fn a_side_that_shuts_down_loses_no_call() {
             Transport::Grpc => Prefer::Grpc,
         };
         let book_before = book.over(side.other());
-        let channel = dual(prefer, iroh.peer(), address).await;
+        let channel = dual(prefer, iroh.ticket().parse().unwrap(), address).await;
         let load = Load::new(&channel);
         load.until(&channel, side, 500).await;
         assert_eq!(book.over(side.other()), book_before);
         match side {
             Transport::Iroh => {
-                soon(iroh.shutdown(Duration::from_secs(5))).await;
+                soon(iroh.shutdown()).await;
                 load.until(&channel, side.other(), 500).await;
-                iroh = IrohServer::new(book.router()).spawn(endpoint_at(port, key.clone()).await);
+                iroh = serve_iroh(udp).await;
             }
             Transport::Grpc => {
                 soon(grpc.shutdown(Duration::from_secs(5))).await;
