@@ -4,5 +4,6 @@
 
 mod commands;
 mod killed_store;
+mod maintenance;
 mod tikv;
 mod transport;

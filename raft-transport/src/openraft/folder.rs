@@ -261,7 +261,9 @@ impl Folder {
     }
 
     fn report_doubt(&self) {
+        // The remedy depends on the voters, which the engine reports only after its task has started.
         if let Some(electorate) = self.0.electorate.get()
+            && !(electorate.voters)().is_empty()
             && self.0.doubt_line.permit().is_some()
         {
             let problem = self.doubted(electorate.me);

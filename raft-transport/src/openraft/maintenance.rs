@@ -104,8 +104,7 @@ where
         let mut members = FollowedMembers::new(&self.transport);
         let mut wakes = heard.clone();
         let mut recorded = Roster::new();
-        loop {
-            let metrics = self.metrics();
+        while let Some(metrics) = self.announced_metrics().await {
             let voters = metrics.membership_config.voter_ids();
             let folder = self.folder.as_ref();
             let may_campaign = folder.is_none_or(|it| it.may_campaign(metrics.id, voters));
@@ -154,6 +153,19 @@ where
                 return;
             }
         }
+    }
+
+    /// Returns the metrics when they contain the changes of `server_metrics`, which the engine publishes first. A task that such a change
+    /// has woken could otherwise read the old state, and never be woken again. Returns `None` if the engine stops.
+    async fn announced_metrics(&self) -> Option<RaftMetrics<C>> {
+        let announced = self.raft.server_metrics();
+        let is_announced = |all: &RaftMetrics<C>| {
+            let it = announced.borrow_watched();
+            (it.state, &it.vote) == (all.state, &all.vote)
+                && it.membership_config == all.membership_config
+                && it.committed_membership_config == all.committed_membership_config
+        };
+        self.raft.metrics().wait_until(is_announced).await.ok()
     }
 
     /// Returns whether the membership names the data folder of this member, or none.

@@ -336,15 +336,8 @@ async fn a_member_that_stays_silent_is_unreachable() {
         let request = VoteRequest::new(Vote::new(1, 1), None);
         let error = client.vote(request, option()).await.unwrap_err();
         assert!(is_told(&error), "{error}");
-        let request = AppendEntriesRequest {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        let requests = futures_util::stream::iter([request]);
-        let mut answers = client.stream_append(requests, option()).await.unwrap();
-        let error = answers.next().await.unwrap().unwrap_err();
+        let appended = client.learn_framing(Vote::new_committed(1, 1), option());
+        let error = appended.await.unwrap_err();
         assert!(is_told(&error), "{error}");
     }
 }
