@@ -22,6 +22,10 @@ use super::{
 /// - Then the entries up to the previous snapshot are deleted. The others remain for members that install a snapshot in the meantime. If a
 ///   member still needs the old entries, they are kept until the log has reached four times these limits.
 pub async fn compact<M: Machine>(raft: Raft<Types<M>, StateStore<M>>, log: LogStore<Types<M>>) {
+    // The metrics are empty until the task of the engine has started.
+    if raft.is_initialized().await.is_err() {
+        return;
+    }
     let first = raft.metrics().borrow_watched().snapshot;
     let first = first.map_or(0, |it| it.index);
     let mut compaction = Compaction::new(first, log.bytes_after(first).await.unwrap_or_default());

@@ -131,10 +131,18 @@ where
         Ok(message)
     }
 
+    /// Returns the data folder. If it is in doubt, first waits for the task of the engine, which reports no voters until it has started.
+    async fn folder_with_voters(&self) -> Result<Option<&Folder>> {
+        if self.folder.as_ref().is_some_and(Folder::is_in_doubt) {
+            self.raft()?.is_initialized().await.map_err(stopped)?;
+        }
+        Ok(self.folder.as_ref())
+    }
+
     /// Checks that the sender is the leader that the vote names, and that this member may follow it.
     async fn check_leader(&self, from: MemberId, vote: &VoteOf<C>) -> Result<()> {
         check::<C>(from, vote)?;
-        match &self.folder {
+        match self.folder_with_voters().await? {
             Some(folder) => folder.check_leader::<C>(vote).await,
             None => Ok(()),
         }
@@ -219,7 +227,7 @@ where
                 authorize_transfer(&mut request, &raft.server_metrics().borrow_watched().vote);
                 check::<C>(from, &request.vote)?;
                 let is_in_doubt = self.folder.as_ref().is_some_and(Folder::is_in_doubt);
-                let is_permitted = match &self.folder {
+                let is_permitted = match self.folder_with_voters().await? {
                     Some(folder) => folder.permits(&request).await,
                     None => true,
                 };

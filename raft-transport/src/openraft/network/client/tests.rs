@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    pin::pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering},
@@ -11,9 +12,11 @@ use std::{
 
 use futures_util::future::select_all;
 use openraft::{
-    BasicNode, Config, Raft, RaftMetrics, SnapshotPolicy, StoredMembership, Vote,
-    async_runtime::watch::WatchReceiver, type_config::alias::SnapshotMetaOf,
+    BasicNode, Config, LogId, Membership, Raft, RaftMetrics, SnapshotPolicy, StoredMembership,
+    Vote, async_runtime::watch::WatchReceiver, entry::RaftEntry, storage::RaftLogStorageExt as _,
+    type_config::alias::SnapshotMetaOf,
 };
+use tokio::runtime::Builder;
 
 use blixard_rpc::Streaming;
 
@@ -340,6 +343,48 @@ async fn a_member_that_stays_silent_is_unreachable() {
         let error = appended.await.unwrap_err();
         assert!(is_told(&error), "{error}");
     }
+}
+
+#[test]
+fn a_copied_folder_asks_the_voters_although_its_engine_has_not_run_yet() {
+    // Member 1 reaches no voter, so it must neither elect nor follow member 2.
+    let start = async || {
+        let options = StoreOptions::default().durability(Durability::Memory);
+        let path = blixard_harness::folder::Folder::new("starting");
+        let (mut log, state) = open(path.path(), Words, &options).unwrap();
+        let voters = Membership::new_with_defaults(vec![[1, 2, 3].into()], []);
+        let entry = RaftEntry::new_membership(LogId::new_term_index(0, 0), voters);
+        log.blocking_append([entry]).await.unwrap();
+        let folder = Folder::copied(log.store_id(), async { Ok(()) });
+        let hub = Hub::default();
+        let network = Clients::over(1, Wire { from: 1, hub }).folder(&folder);
+        let raft = Raft::new(1, Arc::default(), network, log, state).await;
+        let inbound = In::new().folder(&folder);
+        inbound.set(raft.unwrap());
+        inbound
+    };
+    let answer = |ask, request: RaftMessage| {
+        let runtime = || Builder::new_current_thread().enable_time().build().unwrap();
+        let (of_engine, of_caller) = (runtime(), runtime());
+        let inbound = of_engine.block_on(start());
+        let mut answer = pin!(inbound.ask(2, ask, request));
+        let early = async { timeout(Duration::from_millis(10), &mut answer).await };
+        of_caller.block_on(early).unwrap_err();
+        of_engine.block_on(answer)
+    };
+
+    let vote = VoteRequest::<C0>::new(Vote::new(5, 2), Some(LogId::new_term_index(4, 9)));
+    let ballot = answer(Ask::Vote, encode(5, &vote).unwrap()).unwrap();
+    assert!(!decode::<VoteResponse<C0>>(&ballot).unwrap().vote_granted);
+
+    let heartbeat = AppendEntriesRequest::<C0> {
+        vote: Vote::new_committed(5, 2),
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    let refused = answer(Ask::Heartbeat, encode(5, &heartbeat).unwrap()).unwrap_err();
+    assert!(refused.message().contains("do not confirm"), "{refused}");
 }
 
 /// Member that answers only append streams. The flag tells whether it runs release 0.1.1.
