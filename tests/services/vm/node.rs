@@ -95,9 +95,17 @@ pub(crate) fn check_refused<T: std::fmt::Debug>(
     assert!(status.message().contains(says), "{status}");
 }
 
+/// Kills a process, and waits up to ten seconds for its end, which a busy machine can delay into the next step of a test.
 pub(crate) fn kill(pid: i32) {
     // The process may have ended already.
     let _ = kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL);
+    // An ended process has no working directory, even before its parent has waited for it.
+    for _ in 0..10_000 {
+        if fs::read_link(format!("/proc/{pid}/cwd")).is_err() {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// A node that is called in memory.
