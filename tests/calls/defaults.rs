@@ -1,4 +1,4 @@
-//! Compares the defaults in the API documentation and in the tables of limits with the code.
+//! Compares the defaults in the API documentation, and the defaults and constants in the tables of limits, with the code.
 //!
 //! The doc comment of a setting says "The default is", followed by the value. If a builder hides a value, its row has the constant from
 //! which the builder takes that value.
@@ -20,6 +20,8 @@ use blixard_rpc::{
     runner::{DualConfig, GrpcLimits, RunnerConfig},
     transport::{grpc, iroh},
 };
+
+use crate::floors::rust_files;
 
 #[test]
 fn serve_and_connect_document_their_defaults() {
@@ -529,6 +531,49 @@ fn the_page_on_grpc_has_the_defaults() {
     check_table("docs/GRPC.md", &rows);
 }
 
+#[test]
+fn the_tables_of_limits_have_the_constants() {
+    let sources = rust_files(&root().join("rpc/src"));
+    for page in ["docs/LIMITS.md", "docs/GRPC.md"] {
+        let text = fs::read_to_string(root().join(page)).unwrap();
+        let mut compared = 0;
+        for (first, stated) in table_rows(&text) {
+            let names = first.split("(`").filter_map(|it| it.split_once("`)"));
+            for (name, _) in names.filter(|it| !it.0.contains(char::is_lowercase)) {
+                // Private constants of different modules can have the same name.
+                let prefix = format!("const {name}: ");
+                let definitions = sources.iter().filter_map(|file| {
+                    let (_, rest) = file.text.split_once(&prefix)?;
+                    Some(rest.split_once('=')?.1.split_once(';')?.0.trim())
+                });
+                let values: Vec<_> = definitions.map(|it| as_stated(name, it)).collect();
+                assert!(!values.is_empty(), "{page}: the code has no {name}");
+                if values.contains(&None) || !stated.starts_with(char::is_numeric) {
+                    continue;
+                }
+                let stated = stated.replace(',', "").replace('*', " ") + " ";
+                let is_stated = |it: &String| stated.starts_with(&(it.replace(',', "") + " "));
+                assert!(
+                    values.iter().flatten().any(is_stated),
+                    "{page} says that {name} is {stated}but the code has {values:?}"
+                );
+                compared += 1;
+            }
+        }
+        assert!(compared > 0, "{page} has no table of constants");
+    }
+}
+
+/// Formats the definition of a constant as the tables do. Returns `None` if it is computed from other constants.
+fn as_stated(name: &str, definition: &str) -> Option<String> {
+    if let Some(seconds) = definition.strip_prefix("Duration::from_secs(") {
+        return Some(short_time(Duration::from_secs(number(seconds)?)));
+    }
+    let value = number(definition).filter(|_| !definition.contains(char::is_alphabetic))?;
+    let is_size = name.ends_with("_BYTES");
+    Some(if is_size { bytes(value) } else { count(value) })
+}
+
 /// Returns the rows that the API documentation, the configuration file and the page on gRPC have in common.
 fn grpc_limits(it: &grpc::GrpcConfig, time: fn(Duration) -> String) -> Vec<(&'static str, String)> {
     vec![
@@ -562,15 +607,20 @@ fn check_table(page: &str, rows: &[(&str, String)]) {
     let text = fs::read_to_string(root().join(page)).unwrap();
     for (name, value) in rows {
         let label = format!("(`{name}`)");
-        let mut stated: Vec<_> = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("| ")?.split_once(" | "))
-            .filter(|(first, _)| first.contains(&label))
-            .filter_map(|(_, rest)| rest.split(" |").next())
+        let mut stated: Vec<_> = table_rows(&text)
+            .filter_map(|(first, second)| first.contains(&label).then_some(second))
             .collect();
         stated.dedup();
         assert_eq!(stated, [value], "{page}: {name}");
     }
+}
+
+/// Returns the first two columns of each row in the tables of a page.
+fn table_rows(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    page.lines().filter_map(|line| {
+        let (first, rest) = line.strip_prefix("| ")?.split_once(" | ")?;
+        Some((first, rest.split(" |").next()?))
+    })
 }
 
 /// Checks that each field or method of the struct `owner` documents the value in its row. Each public field needs a row, and so does each
@@ -657,14 +707,17 @@ fn constant(file: &str, name: &str) -> Duration {
 /// private, or that need a feature which this program does not enable. A named factor ends the number.
 fn literal(file: &str, prefix: &str) -> u64 {
     let source = fs::read_to_string(root().join(file)).unwrap();
-    let number = |text: &str| text.trim().replace('_', "").parse::<u64>().ok();
-    let value = source.split(prefix).skip(1).find_map(|rest| {
-        let text = rest.split([',', ';', ')', '}', '+']).next()?;
-        let (factors, shift) = text.split_once("<<").unwrap_or((text, "0"));
-        let product = factors.split('*').map_while(number).reduce(|a, b| a * b)?;
-        Some(product << number(shift)?)
-    });
+    let value = source.split(prefix).skip(1).find_map(number);
     value.unwrap_or_else(|| panic!("{file} has no number after {prefix:?}"))
+}
+
+/// Computes the number with which a piece of source code begins.
+fn number(source: &str) -> Option<u64> {
+    let parse = |text: &str| text.trim().replace('_', "").parse::<u64>().ok();
+    let text = source.split([',', ';', ')', '}', '+']).next()?;
+    let (factors, shift) = text.split_once("<<").unwrap_or((text, "0"));
+    let product = factors.split('*').map_while(parse).reduce(|a, b| a * b)?;
+    Some(product << parse(shift)?)
 }
 
 fn count(value: impl Display) -> String {

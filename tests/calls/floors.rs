@@ -284,14 +284,14 @@ impl Package {
 }
 
 /// One source file.
-struct File {
+pub(crate) struct File {
     /// Path below `src`.
     name: String,
     /// Path of the module: `[call, body]` for `call/body.rs`, `[call]` for `call/mod.rs`, and `[lib]` for `lib.rs`.
     place: Vec<String>,
     /// Whether the file is the entry of a folder: `mod.rs`, `lib.rs` or `main.rs`.
     is_entry: bool,
-    text: String,
+    pub(crate) text: String,
 }
 
 impl File {
@@ -618,7 +618,7 @@ fn tokens(source: &str) -> TokenStream {
 }
 
 /// Reads all source files below `source`, except tests.
-fn rust_files(source: &Path) -> Vec<File> {
+pub(crate) fn rust_files(source: &Path) -> Vec<File> {
     let mut files = Vec::new();
     let mut open = vec![source.to_owned()];
     while let Some(folder) = open.pop() {
